@@ -63,6 +63,8 @@ class TaskCondition(_Condition):
 
     PINNED = "err", "pinned to {}"
     """The task waits for the only node that may run it."""
+    DATA_WAIT = "err", "pinned to its data, which {}; {}", r"pinned to its data, which ([^;]*)"
+    """The form of PINNED for a directory that may be empty or outdated, with a remedy."""
     KEPT = "err", "kept on {}"
     """A node-loss policy or a pause keeps the task on a node that is down."""
     WAITING = "err", "waiting for {}"

@@ -38,6 +38,7 @@ DOMAINS: Final = "swarmd.domains"
 DOMAIN_CERTIFICATE: Final = "swarmd.domain-certificate"
 """On a service: the name of the first version of the secret with its domains' certificate."""
 
+DATA_NAME: Final = "swarmd.data-name"
 DEPENDS_ON: Final = "swarmd.depends-on"
 """On a service: its start-order dependencies, such as `db=healthy,migrate=completed`."""
 

@@ -98,6 +98,10 @@ class TaskLabel:
     """The node on which the replica last ran."""
     HOST: Final = _text("swarmd.host")
     """A node of the host that an imported or transferred replica returns to."""
+    DATA: Final = _text("swarmd.data")
+    """The data directory that the task's `data_from` refers to, if there is one."""
+    DATA_STAMP: Final = _text("swarmd.data-stamp")
+    """The oldest stamp that the task accepts. Only a task without one can create its directory."""
     SKIPPED_NODES: Final = _Label[frozenset[str]](
         "swarmd.skipped-nodes",
         frozenset(),

@@ -31,6 +31,8 @@ class ArtifactDirs:
         self.data = self.root / "data"
         self.data_mounts = state / "worker" / "data-mounts-v1"
         """For each data directory on a separate disk, a file with the disk's mount point."""
+        self.data_stamps = state / "worker" / "data-stamps"
+        """A copy of each data directory's stamp, which outlasts the loss of its disk."""
         self.uploads = state / "uploads" / "v1"
         """A manager's uploads, named after their digests. The last component is the format."""
 

@@ -187,6 +187,10 @@ class StateDir:
         """If present, this node is the only one in its cluster, so its tasks cannot have moved."""
         return self.root / "worker" / "alone"
 
+    def removed(self, node_id: str) -> Path:
+        """Return the empty file that records the node's removal from its cluster."""
+        return self.root / "worker" / f"removed-v1.{node_id}"
+
     @property
     def container_owner(self) -> Path:
         """The owner name that this node's containers are labeled with."""

@@ -127,6 +127,16 @@ def referenced_network(network_id: str) -> Equals:
     return Equals("network", network_id)
 
 
+def data(key: str) -> Query:
+    """Match the services that name a data directory, or the data records with a stamp ID."""
+    return Equals("data", key)
+
+
+def unreported() -> Query:
+    """Match the nodes that have not reported their data since a restore."""
+    return Equals("unreported", "")
+
+
 def moved() -> Query:
     """Match the data records that have a move or a superseded copy."""
     return Equals("moved", "")

@@ -14,7 +14,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 from sortedcontainers import SortedList
 
 from swarmd import api
-from swarmd.api.labels import DEPENDS_ON, DOMAIN_CERTIFICATE, DOMAINS
+from swarmd.api.labels import DATA_NAME, DEPENDS_ON, DOMAIN_CERTIFICATE, DOMAINS
 from swarmd.api.networking import network_addresses
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
@@ -109,6 +109,12 @@ def _dependency_keys(service: api.Service) -> Keys:
     return tuple(item.partition("=")[0].strip() for item in text.split(",")) if text else ()
 
 
+def _data_keys(service: api.Service) -> Keys:
+    spec = service.spec
+    name = spec.task.container.labels.get(DATA_NAME) or spec.annotations.labels.get(DATA_NAME)
+    return (f"{name.strip()}.1",) if name else ()
+
+
 def _certificate_keys(service: api.Service) -> Keys:
     name = service.spec.annotations.labels.get(DOMAIN_CERTIFICATE)
     return (name.strip(),) if name else ()
@@ -168,6 +174,7 @@ _SERVICE_INDEXES: Final[Mapping[str, Callable[[api.Service], Keys]]] = {
     "secret": lambda service: _secret_keys(service.spec.task),
     "dependency": _dependency_keys,
     "certificate": _certificate_keys,
+    "data": _data_keys,
     "domains": lambda service: ("",) if service.spec.annotations.labels.get(DOMAINS) else (),
     "config": lambda service: _config_keys(service.spec.task),
     "address": network_addresses.of_service,
@@ -175,6 +182,7 @@ _SERVICE_INDEXES: Final[Mapping[str, Callable[[api.Service], Keys]]] = {
 _NODE_INDEXES: Final[Mapping[str, Callable[[api.Node], Keys]]] = {
     "name": _hostname_keys,
     "role": lambda node: (node.role,),
+    "unreported": lambda node: ("",) if node.unreported_since else (),
     "membership": lambda node: (node.spec.membership,),
     "network": lambda node: tuple(attachment.network.id for attachment in node.attachments),
     "address": network_addresses.of_node,
@@ -190,6 +198,7 @@ _JOURNAL_INDEXES: Final[Mapping[str, Callable[[JournalPage], Keys]]] = {
 }
 _DATA_INDEXES: Final[Mapping[str, Callable[[ReplicaData], Keys]]] = {
     "node": lambda record: tuple(copy.node_id for copy in record.copies),
+    "data": lambda record: tuple({copy.stamp.id for copy in record.copies} - {""}),
     "moved": lambda record: ("",) if record.move.state or record.superseded else (),
 }
 

@@ -6,6 +6,7 @@
   of the former leader. If it still has that manager's state directory, it also keeps its pins.
 - Nodes that were being promoted remain workers.
 - All other nodes keep their certificates and tasks.
+- Data may have been created or moved since the backup, so the nodes have to report it again.
 
 The store version jumps far ahead. The cluster kept issuing versions after the backup was taken, and
 clients must never see the same version for two different states.
@@ -15,12 +16,14 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import defaults, times
+from swarmd.api import defaults, tasks, times
 from swarmd.api.nodes import manager_node
-from swarmd.api.protos.data_pb2 import ReplicaData
+from swarmd.api.protos.data_pb2 import DataStamp, ReplicaData
 from swarmd.api.protos.node_loss_pb2 import Lease
 from swarmd.api.protos.pins_pb2 import Pin
-from swarmd.api.settings import options
+from swarmd.api.runtime import data_stamps, replica_data
+from swarmd.api.settings import kinds, options
+from swarmd.api.task_labels import TaskLabel
 from swarmd.errors import CorruptStateError
 from swarmd.store.backend import Row, Snapshot
 from swarmd.store.rows import decode_row, is_known
@@ -73,6 +76,7 @@ def take_over(
         tx.put("node", _cancel_promotion(node)) for node in nodes if _is_being_promoted(node)
     ]
     _remove_nodes(tx, cluster, removed)
+    _distrust_data(tx, version, node_id)
     rows = [row for row in snapshot.rows if (row.kind, row.id) not in tx.rows]
     rows += [row for row in tx.rows.values() if row.data is not None]
     cluster = objects["cluster", cluster.id]
@@ -124,8 +128,7 @@ def _remove_nodes(tx: _Transaction, cluster: api.Cluster, nodes: list[api.Node])
         updated.blacklisted_certificates[node_id].Clear()
         tx.delete("node", node_id)
     tx.put("cluster", updated)
-    tasks = [obj for obj in tx.objects.values() if isinstance(obj, api.Task)]
-    for task in tasks:
+    for task in [obj for obj in tx.objects.values() if isinstance(obj, api.Task)]:
         if task.node_id in removed_ids and task.status.state < api.TaskState.COMPLETE:
             tx.orphan(task)
     # A scheduled backup always contains its own lease, which would delay the job's next run.
@@ -144,6 +147,29 @@ def _keep_pins(tx: _Transaction, old_id: str, new_id: str) -> None:
             tx.put("data", obj)
 
 
+def _distrust_data(tx: _Transaction, version: int, local_id: str) -> None:
+    """Keep the cluster from repeating a first start or a step of a move."""
+    for obj in list(tx.objects.values()):
+        if isinstance(obj, api.Node):
+            if obj.id == local_id or kinds.reads(obj, replica_data.KIND):
+                obj.unreported_since = version
+                tx.put("node", obj)
+        elif isinstance(obj, ReplicaData):
+            obj.home.tentative = False
+            obj.ClearField("activation")
+            if obj.move.state in replica_data.ACTIVE:
+                obj.move.state, obj.move.error = obj.move.FAILED, "the cluster was restored"
+            tx.put("data", obj)
+        elif isinstance(obj, api.Task) and _may_create_data(obj):
+            TaskLabel.DATA_STAMP.write(obj, data_stamps.encode(DataStamp()))
+            tx.put("task", obj)
+
+
+def _may_create_data(task: api.Task) -> bool:
+    is_first = replica_data.has_directory(task) and not TaskLabel.DATA_STAMP.is_set(task)
+    return is_first and tasks.is_assigned(task)
+
+
 def _find_waiting(
     objects: Mapping[tuple[str, str], Any], removed: list[api.Node]
 ) -> dict[str, str]:
@@ -155,6 +181,11 @@ def _find_waiting(
             if service is not None and options.of_service(service.spec).pin:
                 slot = pin.id.rpartition("-")[2]
                 waiting[f"{service.spec.annotations.name}.{slot}"] = hostnames[pin.node_id]
+    for service in objects.values():
+        if isinstance(service, api.Service):
+            record = objects.get(("data", f"{options.of_service(service.spec).data_name}.1"))
+            if record is not None and record.home.node_id in hostnames:
+                waiting[record.id] = hostnames[record.home.node_id]
     return waiting
 
 

@@ -609,7 +609,7 @@ def return_to_the_source_after_a_start_on_the_target(patch):
 
 @caught_by("data-kept", "data", seed=0, services=1)
 def move_that_deletes_its_source(patch):
-    patch.setattr(data_calls, "_mark_stale", Directory.remove)
+    patch.setattr(Directory, "mark_stale", lambda self, *_: self.remove())
 
 
 @caught_by("converged", "data", seed=0, seconds=20, services=1)

@@ -260,7 +260,9 @@ class Agent:
         if isinstance(error, PermissionDeniedError):
             self.rejection = str(error)
             if any(condition.is_text(self.rejection) for condition in _REJECTIONS):
-                self._tasks.contact.is_rejected = True
+                self._tasks.contact.reject(
+                    is_removal=not NodeCondition.CLONE.is_text(self.rejection)
+                )
         self.last_error = f"{remote.addr}: {error}"
         quick = next(self._quick_delays, 0.0) if error.status in _TRANSIENT else 0.0
         rejected = _is_rejection(error)

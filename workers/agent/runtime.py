@@ -56,6 +56,7 @@ from workers.agent.status import StatusReporter
 from workers.agent.task_logs.archive import LogArchive
 from workers.agent.tasks.boots import Boot
 from workers.agent.tasks.config_cache import ConfigCache
+from workers.agent.tasks.removal import Removal
 from workers.agent.tasks.task_db import TaskDb
 from workers.agent.tasks.task_set import TaskSet
 from workers.common.reconcile import reporting_to
@@ -145,7 +146,9 @@ class Runtime:
             is_alone=os.path.exists(state_dir.alone),  # noqa: PTH110 - never raises
             guard=host.guard(engines),
             prober=host.prober,
+            observe=self.data.observe,
         )
+        self._removal = Removal(self.tasks, state_dir.removed(node_id))
 
     async def describe(self, node: api.NodeDescription) -> None:
         """Add the engines, volume plugins and networks to a node description."""
@@ -206,6 +209,8 @@ class Runtime:
                 group.create_task(tasks.run())
                 group.create_task(self.routing.run(tasks.task_statuses, lambda: networks.node))
                 group.create_task(self._mesh.run())
+                group.create_task(self._removal.run())
+                group.create_task(self.data.run())
                 group.create_task(self.sites.run())
                 group.create_task(self.log_archive.run(tasks.assigned))
                 group.create_task(self._artifacts.run(tasks.live, links))

@@ -30,6 +30,7 @@ _EXIT_STATES: Final = frozenset(
 )
 _UNASSIGNED_STATES: Final = frozenset({api.TaskState.NEW, api.TaskState.PENDING})
 _WRITE_RETRY_SECONDS: Final = 10.0  # the longest delay before a failed write is repeated
+_AFTER_RESTORE: Final = ("alive", "data", "data-kept")
 _KINDS: Final = (
     api.Task,
     api.Service,
@@ -67,6 +68,8 @@ class Checker:
         self.breaker_openings = 0
         """The number of times that a circuit breaker opened."""
         self.stopped_as_unhealthy: set[str] = set()
+        self.is_restored = False
+        """Whether the store has returned to a backup, which breaks the other invariants."""
         self._disk = disk
         self._trace = trace
         self._actors: dict[tuple[str, int], str] = {}
@@ -84,6 +87,8 @@ class Checker:
         return asyncio.get_running_loop().time()
 
     def report_violation(self, invariant: str, message: str) -> None:
+        if self.is_restored and invariant not in _AFTER_RESTORE:
+            return
         self._trace(f"VIOLATION {invariant}: {message}")
         if not self.violated.done():
             self.violated.set_result(Violation(invariant, message, self.now))

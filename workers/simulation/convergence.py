@@ -8,6 +8,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.releases import canaries
@@ -273,6 +274,8 @@ def _is_blocked(cluster: ClusterModel, task: api.Task) -> bool:
     """Return whether the task legitimately waits for a node, an address or a dependency."""
     if not model.is_desired(task) or task.status.state > model.RUNNING:
         return False
+    if TaskCondition.DATA_WAIT.holds(task.status):
+        return replica_data.used_by(task) in cluster.doubtful_data
     service = cluster.services.get(task.service_id)
     if (
         task.desired_state == model.READY
@@ -285,14 +288,6 @@ def _is_blocked(cluster: ClusterModel, task: api.Task) -> bool:
         return any(cluster.free_addresses(config.target) <= 1 for config in task.spec.networks)
     if task.status.state != _PENDING or not model.is_desired(task):
         return False
-    record = cluster.data.get(replica_data.used_by(task))
-    if (
-        record
-        and record.id not in cluster.latest_data
-        and record.copies
-        and record.home not in record.copies
-    ):
-        return True  # The operator may have to choose a copy.
     nodes = cluster.nodes.values()
     if node_id := task.node_id or cluster.pinned_node(task):
         nodes = [node for node in nodes if node.id == node_id]  # type: ignore[assignment]

@@ -1,18 +1,21 @@
 """The invariants of data directories, according to the disks and processes of the hosts.
 
-A process writes a new version when it starts and when it exits. A replica is tracked from the time
-at which the cluster knows its only usable copy, until the operator gives that copy up.
+A process writes a new version when it starts and when it exits. Each start must find the last
+version, except from an operator's choice to give it up until one usable copy is left.
 """
 
 import contextlib
 import itertools
 from collections.abc import Iterable, Iterator
 from functools import partial
+from random import Random
 
 from swarmd.api import tasks
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.runtime import replica_data
 from swarmd.api.settings import options
 from swarmd.state.artifact_dirs import ArtifactDirs
+from swarmd.system.trees import remove_tree
 from workers.agent.data.directories import Directory
 from workers.simulation import coverage
 from workers.simulation.checker import Checker
@@ -27,7 +30,9 @@ class DataChecks:
     def __init__(self, hosts: Iterable[Host], checker: Checker) -> None:
         self._hosts = list(hosts)
         self._cluster = checker.cluster
-        self._latest = checker.cluster.latest_data
+        self._latest = dict[str, bytes]()
+        self._given_up: set[str] = set()
+        self._checker = checker
         self._report = checker.report_violation
         self._versions = itertools.count(1)
         self._written: dict[tuple[str, Host], None] = {}
@@ -38,10 +43,28 @@ class DataChecks:
     def holders(self, replica: str) -> list[Host]:
         return [host for host in self._hosts if _content(host, replica)]
 
+    def newest(self, replica: str) -> list[Host]:
+        return [h for h in self.holders(replica) if _content(h, replica) == self._latest[replica]]
+
+    def note_restore(self, replica: str) -> None:
+        self._checker.is_restored = True
+        self._cluster.doubtful_data.add(replica)
+
+    def wipe(self, replica: str, host: Host, rng: Random) -> None:
+        """Delete a disk, a directory or its files. This exempts no start."""
+        self._check_kept()
+        self._written.pop((replica, host), None)
+        self._cluster.doubtful_data.add(replica)
+        directory = _directory(host, replica)
+        remove_tree(rng.choice((directory.path, *directory.path.parents[:2])))
+        if directory.stamps.latest().filled and rng.choice((True, False)):
+            directory.path.mkdir(parents=True)
+
     @contextlib.contextmanager
     def overriding(self, replica: str) -> Iterator[None]:
-        """Stop tracking a replica for a request that gives up its latest data."""
-        self._latest.pop(replica, None)
+        """Exempt a replica for a request that gives up its latest data."""
+        self._given_up.add(replica)
+        self._cluster.doubtful_data.add(replica)
         self._overridden.append(replica)
         try:
             yield
@@ -52,7 +75,9 @@ class DataChecks:
     def deleting(self, replica: str, host: Host) -> Iterator[None]:
         """Allow a request to delete one directory."""
         self._check_kept()
-        is_stale = _directory(host, replica).stale.exists() and replica in self._latest
+        is_stale = (
+            self.newest(replica) not in ([], [host]) and _directory(host, replica).stale.exists()
+        )
         with contextlib.nullcontext() if is_stale else self.overriding(replica):
             try:
                 yield
@@ -60,33 +85,38 @@ class DataChecks:
                 self._written.pop((replica, host), None)
 
     def track(self) -> None:
-        """Start to track each replica that runs on its only usable copy."""
+        """End the exemption of each replica that runs on its only usable copy."""
         for replica, record in self._cluster.data.items():
             is_changing = replica in self._overridden or record.move.state in replica_data.ACTIVE
-            if is_changing or replica in self._latest:
+            if is_changing or replica not in self._cluster.doubtful_data:
                 continue
             usable = [host for host in self._hosts if self._may_use(host, replica)]
             is_known = [host.node_id for host in usable] == [record.home.node_id]
             if is_known and _is_writing(usable[0], replica):
                 self._latest[replica] = _content(usable[0], replica)
+                self._given_up.discard(replica)
+                self._cluster.doubtful_data.discard(replica)
 
     def find_differences(self) -> Iterator[str]:
         """Yield the moves that are active, and the replicas that have not found their data."""
         self._check_kept()
         cluster = self._cluster
+        for task in filter(tasks.is_wanted, cluster.tasks.values()):
+            if replica_data.used_by(task) and TaskCondition.WAITING.holds(task.status):
+                yield f"task {task.id} is still {task.status.err}"
         for replica, record in cluster.data.items():
             if record.move.state in replica_data.ACTIVE:
                 yield f"the move of {replica} has not ended"
-            for host in self.holders(replica) if replica in self._latest else ():
+            for host in self.holders(replica) if replica not in cluster.doubtful_data else ():
                 is_other = host.node_id in cluster.nodes and host.node_id != record.home.node_id
-                if is_other and not _directory(host, replica).why_unusable():
+                if is_other and not _directory(host, replica).obstacle():
                     yield f"the copy of {replica} on {host.name} is neither current nor stale"
 
     def _may_use(self, host: Host, replica: str) -> bool:
         directory = _directory(host, replica)
         statuses = host.runtime.tasks.task_statuses() if host.runtime else ()
         return (
-            (directory.has_data() and not directory.stale.exists())
+            (directory.describe() is not None and not directory.obstacle())
             or _is_writing(host, replica)
             or any(tasks.is_wanted(t) and replica_data.used_by(t) == replica for t, _ in statuses)
         )
@@ -94,7 +124,7 @@ class DataChecks:
     def _write(self, host: Host, process: Process) -> None:
         if not options.of_task(process.task).data_directory:
             return
-        replica = replica_data.name_of(process.task)
+        replica = replica_data.used_by(process.task)
         path = _directory(host, replica).path
         if process.is_running:
             self._check_start(host, replica, f"{process} starts on {host.name}")
@@ -103,16 +133,15 @@ class DataChecks:
             return
         write(path, version := b"%d" % next(self._versions))
         self._written[replica, host] = None
-        if replica in self._latest:
-            self._latest[replica] = version
+        self._latest[replica] = version
 
     def _check_start(self, host: Host, replica: str, event: str) -> None:
-        if not coverage.applies("data", {"new or given up": replica not in self._latest}):
+        if not coverage.applies("data", {"given up by the operator": replica in self._given_up}):
             return
         for other in self._hosts:
             if other is not host and _is_writing(other, replica):
                 self._report("data", f"{event} while {other.name} writes to {replica}")
-        if (content := _content(host, replica)) != self._latest[replica]:
+        if (content := _content(host, replica)) != self._latest.get(replica, b""):
             self._report("data", f"{event} with {'outdated' if content else 'no'} data")
 
     def _check_kept(self) -> None:

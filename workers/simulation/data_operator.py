@@ -1,4 +1,4 @@
-"""An operator who removes, deploys and moves a service with data, and reinstalls its hosts."""
+"""An operator who deploys and moves services with data, wipes disks and restores backups."""
 
 import asyncio
 import contextlib
@@ -8,11 +8,14 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api, ids
+from swarmd.api import tasks
 from swarmd.api.protos.data_pb2 import DataMove, MoveDataRequest, RemoveDataRequest
 from swarmd.api.settings import options
 from swarmd.concurrency import wait_any
 from swarmd.errors import SwarmError
-from workers.manager.placement import data_homes
+from swarmd.store.backend import Snapshot
+from swarmd.store.takeover import take_over
+from workers.manager.placement import data_records
 from workers.simulation.data_checks import DataChecks
 from workers.simulation.host import Host
 from workers.simulation.leader import SimulatedManager
@@ -35,6 +38,7 @@ class DataOperator:
     checks: DataChecks
     rng: Random
     trace: Callable[[str], None]
+    _backups: list[Snapshot] = field(default_factory=list)
     _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def act(self) -> None:
@@ -44,22 +48,31 @@ class DataOperator:
         async with self._lock:
             self.checks.track()
             actions = [self._move] * 5 + [self._delete, self._edit] * 2
-            actions += [self._remove, self._rejoin, self._override]
+            actions += [self._remove, self._rejoin, self._override, self._wipe]
+            actions += [self._share, self._choose_newest, self._restore]
+            disk = self.manager.disk
+            self._backups.append(Snapshot(disk.version, list(disk.rows.values())))
             if self._service() is None:
-                actions += [self._create] * 40
+                actions += [self._create] * 60
             await self.rng.choice(actions)()
         await asyncio.sleep(self.rng.choice(_PAUSES))
 
     def _service(self) -> api.Service | None:
         store = self.manager.store
-        return data_homes.find_service(store.view(), _REPLICA) if store else None
+        return data_records.find_service(store.view(), _REPLICA) if store else None
 
     def _choose_host(self) -> Host:
         return self.rng.choice(list(self.hosts.values()))
 
-    async def _create(self) -> None:
-        spec = api.ServiceSpec(annotations=api.Annotations(name=_SERVICE))
+    async def _share(self) -> None:
+        await self._create("worker")
+
+    async def _create(self, name: str = _SERVICE) -> None:
+        spec = api.ServiceSpec(annotations=api.Annotations(name=name))
         spec.replicated.replicas = 1
+        if name != _SERVICE or self.rng.choice((True, False, False)):
+            options.set_option(spec, options.OPTIONS["data_name"], _SERVICE)
+            spec.replicated.replicas = self.rng.choice((1, 2))
         spec.task.container.MergeFrom(api.ContainerSpec(image="host", args=["serve"]))
         if self.rng.choice((True, False)):
             spec.task.container.healthcheck.test[:] = ["CMD", "/bin/check"]
@@ -67,7 +80,7 @@ class DataOperator:
         options.set_option(spec, options.OPTIONS["data_directory"], "true")
         if self.rng.choice((True, False, False)):
             options.set_option(spec, options.OPTIONS["node_loss"], "at-most-one")
-        self.trace(f"operator: creates {_SERVICE}")
+        self.trace(f"operator: creates {name}")
         await self.user.create(spec)
 
     async def _remove(self) -> None:
@@ -85,12 +98,46 @@ class DataOperator:
         """Start a move, or cancel one if the chosen host is its source."""
         host = self._choose_host()
         self.trace(f"operator: moves {_REPLICA} to {host.name} ({DataMove.Mode.Name(mode)})")
-        request = MoveDataRequest(replica=_REPLICA, node_id=host.node_id, mode=mode)
+        request = MoveDataRequest(
+            replica=_REPLICA, node_id=host.node_id, mode=mode, allow_stale=True
+        )
         await self._request("MoveData", request)
 
     async def _override(self) -> None:
         with self.checks.overriding(_REPLICA):
             await self._move(self.rng.choice((DataMove.NO_COPY, DataMove.EMPTY)))
+
+    async def _choose_newest(self) -> None:
+        """End a wait as its message advises. This gives nothing up, so it exempts no start."""
+        store = self.manager.store
+        found = data_records.tasks_of(store.view(), _REPLICA) if store else ()
+        advised = {t.status.err for t in filter(tasks.is_wanted, found)}
+        for host in self.checks.newest(_REPLICA):
+            if any(f"the newest copy is on {host.name};" in text for text in advised):
+                self.trace(f"operator: chooses the newest copy, on {host.name}")
+                request = MoveDataRequest(
+                    replica=_REPLICA, node_id=host.node_id, mode=DataMove.NO_COPY
+                )
+                await self._request("MoveData", request)
+
+    async def _wipe(self) -> None:
+        if holders := [h for h in self.checks.holders(_REPLICA) if h.node_id in self.hosts]:
+            host = self.rng.choice(holders)
+            self.trace(f"fault: {host.name} boots with a wiped disk")
+            host.lose_power()
+            self.checks.wipe(_REPLICA, host, self.rng)
+            host.start()
+
+    async def _restore(self) -> None:
+        disk, backup = self.manager.disk, self.rng.choice(self._backups)
+        self.trace(f"operator: restores the backup of version {backup.version}")
+        self.checks.note_restore(_REPLICA)
+        self.manager.crash()
+        restored = take_over(backup, "manager", self.manager.clock.now(), "the backup").store
+        # The simulated manager has no node.
+        disk.rows = {(row.kind, row.id): row for row in restored.rows if row.id != "manager"}
+        disk.version = restored.version
+        self.manager.start()
 
     async def _delete(self) -> None:
         if holders := self.checks.holders(_REPLICA):

@@ -54,8 +54,8 @@ class ClusterModel:
     networks: dict[str, api.Network] = field(default_factory=dict)
     pins: dict[str, Pin] = field(default_factory=dict)
     data: dict[str, ReplicaData] = field(default_factory=dict)
-    latest_data: dict[str, bytes] = field(default_factory=dict)
-    """The last version that each replica has written, if `DataChecks` tracks it."""
+    doubtful_data: set[str] = field(default_factory=set)
+    """The replicas that may have to wait for the operator, after a loss or a restore."""
     runs: RunTracker = field(default_factory=RunTracker)
     slots: dict[SlotKey, dict[str, None]] = field(default_factory=lambda: defaultdict(dict))
     on_node: dict[str, dict[str, None]] = field(default_factory=lambda: defaultdict(dict))
@@ -210,8 +210,17 @@ class ClusterModel:
         if service is None or service.id in self.per_node:
             return ""
         if (record := self.data.get(replica_data.used_by(task))) and record.home.node_id:
-            return record.home.node_id
-        if not options.of_service(service.spec).pin:
+            others = [
+                t
+                for t in self.tasks_on(record.home.node_id)
+                if replica_data.used_by(t) == record.id
+            ]
+            node = self.nodes.get(record.home.node_id)
+            if others or not (
+                record.home.tentative and node and node.status.state == node.status.READY
+            ):
+                return record.home.node_id
+        if not options.of_service(service.spec).pin or options.of_task(task).data_name:
             return ""
         pin = self.pins.get(f"{service.id}-{task.slot}")
         return pin.node_id if pin else TaskLabel.PREVIOUS_NODE.read(task)

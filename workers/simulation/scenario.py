@@ -45,6 +45,7 @@ CONVERGENCE_TIMEOUT: Final = 1500.0  # a deployment and its rollback can each be
 _NODE_COUNTS: Final = (1, 2, 2, 3, 3, 4)
 _SERVICE_COUNTS: Final = (1, 2, 3, 3, 6)
 _ALERT_SEEDS: Final = 4  # one in this many, because each has to outlast the delay of an alert
+_RESTORE_SECONDS: Final = 45.0
 _POLL_SECONDS: Final = 1.0
 _MEAN_ACTION_INTERVAL: Final = 8.0
 _MEAN_FAULT_INTERVAL: Final = 8.0
@@ -279,12 +280,14 @@ class Scenario:
                 *convergence.find_differences(checker.cluster, running),
                 *(node_loss.find_differences(store.view()) if store is not None else ()),
                 *(deployment_checks.find_unfinished(store.view()) if store is not None else ()),
-                *faults.data.checks.find_differences(),
                 *(finding.message for finding in self._monitor.findings),
                 *convergence.check_scheduled_jobs(
                     checker.cluster, clock.now(), since, self._loop.time()
                 ),
             ]
+            if checker.is_restored:  # The nodes must still get the time to act on it.
+                differences = ["restored"] * (clock.now() < since + _RESTORE_SECONDS)
+            differences += faults.data.checks.find_differences()
             coverage.CURRENT.reset(token)
             if not differences:
                 coverage.CURRENT.get().update(counts)

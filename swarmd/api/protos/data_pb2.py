@@ -26,7 +26,7 @@ from swarmd.api.protos import objects_pb2 as swarmd_dot_api_dot_protos_dot_objec
 from swarmd.api.protos import plugin_pb2 as swarmd_dot_api_dot_protos_dot_plugin__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1cswarmd/api/protos/data.proto\x12\tswarmd.v1\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\"\xd0\x01\n\x0bReplicaData\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x0e\n\x06\x66ormat\x18\x03 \x01(\r\x12!\n\x04home\x18\x04 \x01(\x0b\x32\x13.swarmd.v1.DataCopy\x12#\n\x06\x63opies\x18\x05 \x03(\x0b\x32\x13.swarmd.v1.DataCopy\x12\x12\n\nsuperseded\x18\x06 \x03(\t\x12!\n\x04move\x18\x07 \x01(\x0b\x32\x13.swarmd.v1.DataMove\"<\n\x08\x44\x61taCopy\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x10\n\x08hostname\x18\x02 \x01(\t\x12\r\n\x05stale\x18\x03 \x01(\x08\"\x9f\x03\n\x08\x44\x61taMove\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04mode\x18\x02 \x01(\x0e\x32\x18.swarmd.v1.DataMove.Mode\x12(\n\x05state\x18\x03 \x01(\x0e\x32\x19.swarmd.v1.DataMove.State\x12#\n\x06source\x18\x04 \x01(\x0b\x32\x13.swarmd.v1.DataCopy\x12#\n\x06target\x18\x05 \x01(\x0b\x32\x13.swarmd.v1.DataCopy\x12\r\n\x05\x65rror\x18\x06 \x01(\t\x12\x13\n\x0btotal_bytes\x18\x07 \x01(\x04\x12\x14\n\x0c\x63opied_bytes\x18\x08 \x01(\x04\x12\x13\n\x0bswitched_at\x18\t \x01(\x04\"(\n\x04Mode\x12\x08\n\x04\x43OPY\x10\x00\x12\x0b\n\x07NO_COPY\x10\x01\x12\t\n\x05\x45MPTY\x10\x02\"r\n\x05State\x12\x08\n\x04NONE\x10\x00\x12\x0c\n\x08\x43HECKING\x10\x01\x12\x0c\n\x08STOPPING\x10\x02\x12\x0b\n\x07\x43OPYING\x10\x03\x12\x0c\n\x08STARTING\x10\x04\x12\r\n\tSUCCEEDED\x10\x05\x12\n\n\x06\x46\x41ILED\x10\x06\x12\r\n\tCANCELLED\x10\x07\"\x9d\x01\n\x11ReportDataRequest\x12\x42\n\x0b\x64irectories\x18\x01 \x03(\x0b\x32-.swarmd.v1.ReportDataRequest.DirectoriesEntry\x12\x10\n\x08is_first\x18\x02 \x01(\x08\x1a\x32\n\x10\x44irectoriesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x08:\x02\x38\x01\"\x14\n\x12ReportDataResponse\"\x11\n\x0fListDataRequest\"A\n\x10ListDataResponse\x12-\n\x0b\x64irectories\x18\x01 \x03(\x0b\x32\x18.swarmd.v1.DataDirectory\"~\n\rDataDirectory\x12\x0f\n\x07replica\x18\x01 \x01(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x10\n\x08hostname\x18\x03 \x01(\t\x12\r\n\x05state\x18\x04 \x01(\t\x12\r\n\x05\x65rror\x18\x05 \x01(\t\x12\r\n\x05\x62ytes\x18\x06 \x01(\x04\x12\x0c\n\x04path\x18\x07 \x01(\t\"[\n\x0fMoveDataRequest\x12\x0f\n\x07replica\x18\x01 \x01(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12&\n\x04mode\x18\x03 \x01(\x0e\x32\x18.swarmd.v1.DataMove.Mode\"%\n\x12GetDataMoveRequest\x12\x0f\n\x07replica\x18\x01 \x01(\t\"2\n\x11RemoveDataRequest\x12\x0f\n\x07replica\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\t\"\x14\n\x12RemoveDataResponse\"\xda\x01\n\x08\x44\x61taCall\x12*\n\x06\x61\x63tion\x18\x01 \x01(\x0e\x32\x1a.swarmd.v1.DataCall.Action\x12\x0f\n\x07replica\x18\x02 \x01(\t\x12\r\n\x05\x62ytes\x18\x03 \x01(\x04\x12\x16\n\x0enumeric_owners\x18\x04 \x01(\x08\"j\n\x06\x41\x63tion\x12\x0b\n\x07MEASURE\x10\x00\x12\t\n\x05\x43HECK\x10\x01\x12\x08\n\x04SEND\x10\x02\x12\x0b\n\x07RECEIVE\x10\x03\x12\t\n\x05\x41\x44OPT\x10\x04\x12\n\n\x06\x43REATE\x10\x05\x12\x0e\n\nMARK_STALE\x10\x06\x12\n\n\x06REMOVE\x10\x07\x32\xd8\x03\n\x04\x44\x61ta\x12l\n\nReportData\x12\x1c.swarmd.v1.ReportDataRequest\x1a\x1d.swarmd.v1.ReportDataResponse\"!\xda\xe4\x19\x1d\n\rswarm-manager\n\x0cswarm-worker\x12X\n\x08ListData\x12\x1a.swarmd.v1.ListDataRequest\x1a\x1b.swarmd.v1.ListDataResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12P\n\x08MoveData\x12\x1a.swarmd.v1.MoveDataRequest\x1a\x13.swarmd.v1.DataMove\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12V\n\x0bGetDataMove\x12\x1d.swarmd.v1.GetDataMoveRequest\x1a\x13.swarmd.v1.DataMove\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12^\n\nRemoveData\x12\x1c.swarmd.v1.RemoveDataRequest\x1a\x1d.swarmd.v1.RemoveDataResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1cswarmd/api/protos/data.proto\x12\tswarmd.v1\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\"\xaa\x02\n\x0bReplicaData\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x0e\n\x06\x66ormat\x18\x03 \x01(\r\x12!\n\x04home\x18\x04 \x01(\x0b\x32\x13.swarmd.v1.DataCopy\x12#\n\x06\x63opies\x18\x05 \x03(\x0b\x32\x13.swarmd.v1.DataCopy\x12\x12\n\nsuperseded\x18\x06 \x03(\t\x12!\n\x04move\x18\x07 \x01(\x0b\x32\x13.swarmd.v1.DataMove\x12(\n\nactivation\x18\x08 \x01(\x0b\x32\x14.swarmd.v1.DataStamp\x12\x12\n\x05stack\x18\t \x01(\tH\x00\x88\x01\x01\x12\x10\n\x08programs\x18\n \x03(\rB\x08\n\x06_stack\"L\n\tDataStamp\x12\n\n\x02id\x18\x01 \x01(\t\x12\x12\n\ngeneration\x18\x02 \x01(\x04\x12\x0f\n\x07used_at\x18\x03 \x01(\x04\x12\x0e\n\x06\x66illed\x18\x04 \x01(\x08\"\x85\x01\n\x08\x44\x61taCopy\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x10\n\x08hostname\x18\x02 \x01(\t\x12\r\n\x05stale\x18\x03 \x01(\x08\x12#\n\x05stamp\x18\x04 \x01(\x0b\x32\x14.swarmd.v1.DataStamp\x12\x0f\n\x07missing\x18\x05 \x01(\x08\x12\x11\n\ttentative\x18\x06 \x01(\x08\"\xbd\x03\n\x08\x44\x61taMove\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04mode\x18\x02 \x01(\x0e\x32\x18.swarmd.v1.DataMove.Mode\x12(\n\x05state\x18\x03 \x01(\x0e\x32\x19.swarmd.v1.DataMove.State\x12#\n\x06source\x18\x04 \x01(\x0b\x32\x13.swarmd.v1.DataCopy\x12#\n\x06target\x18\x05 \x01(\x0b\x32\x13.swarmd.v1.DataCopy\x12\r\n\x05\x65rror\x18\x06 \x01(\t\x12\x13\n\x0btotal_bytes\x18\x07 \x01(\x04\x12\x14\n\x0c\x63opied_bytes\x18\x08 \x01(\x04\x12\x13\n\x0bswitched_at\x18\t \x01(\x04\x12\x10\n\x08new_name\x18\n \x01(\t\"4\n\x04Mode\x12\x08\n\x04\x43OPY\x10\x00\x12\x0b\n\x07NO_COPY\x10\x01\x12\t\n\x05\x45MPTY\x10\x02\x12\n\n\x06RENAME\x10\x03\"r\n\x05State\x12\x08\n\x04NONE\x10\x00\x12\x0c\n\x08\x43HECKING\x10\x01\x12\x0c\n\x08STOPPING\x10\x02\x12\x0b\n\x07\x43OPYING\x10\x03\x12\x0c\n\x08STARTING\x10\x04\x12\r\n\tSUCCEEDED\x10\x05\x12\n\n\x06\x46\x41ILED\x10\x06\x12\r\n\tCANCELLED\x10\x07\"\x9b\x02\n\x11ReportDataRequest\x12\x42\n\x0b\x64irectories\x18\x01 \x03(\x0b\x32-.swarmd.v1.ReportDataRequest.DirectoriesEntry\x12\x10\n\x08is_first\x18\x02 \x01(\x08\x12\x38\n\x06\x63opies\x18\x03 \x03(\x0b\x32(.swarmd.v1.ReportDataRequest.CopiesEntry\x1a\x32\n\x10\x44irectoriesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x08:\x02\x38\x01\x1a\x42\n\x0b\x43opiesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\"\n\x05value\x18\x02 \x01(\x0b\x32\x13.swarmd.v1.DataCopy:\x02\x38\x01\"\x14\n\x12ReportDataResponse\"\x11\n\x0fListDataRequest\"A\n\x10ListDataResponse\x12-\n\x0b\x64irectories\x18\x01 \x03(\x0b\x32\x18.swarmd.v1.DataDirectory\"\xc2\x01\n\rDataDirectory\x12\x0f\n\x07replica\x18\x01 \x01(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x10\n\x08hostname\x18\x03 \x01(\t\x12\r\n\x05state\x18\x04 \x01(\t\x12\r\n\x05\x65rror\x18\x05 \x01(\t\x12\r\n\x05\x62ytes\x18\x06 \x01(\x04\x12\x0c\n\x04path\x18\x07 \x01(\t\x12#\n\x05stamp\x18\x08 \x01(\x0b\x32\x14.swarmd.v1.DataStamp\x12\r\n\x05stack\x18\t \x01(\t\x12\x0e\n\x06in_use\x18\n \x01(\x08\"\x82\x01\n\x0fMoveDataRequest\x12\x0f\n\x07replica\x18\x01 \x01(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12&\n\x04mode\x18\x03 \x01(\x0e\x32\x18.swarmd.v1.DataMove.Mode\x12\x13\n\x0b\x61llow_stale\x18\x04 \x01(\x08\x12\x10\n\x08new_name\x18\x05 \x01(\t\"%\n\x12GetDataMoveRequest\x12\x0f\n\x07replica\x18\x01 \x01(\t\"2\n\x11RemoveDataRequest\x12\x0f\n\x07replica\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\t\"\x14\n\x12RemoveDataResponse\"\xad\x02\n\x08\x44\x61taCall\x12*\n\x06\x61\x63tion\x18\x01 \x01(\x0e\x32\x1a.swarmd.v1.DataCall.Action\x12\x0f\n\x07replica\x18\x02 \x01(\t\x12\r\n\x05\x62ytes\x18\x03 \x01(\x04\x12\x16\n\x0enumeric_owners\x18\x04 \x01(\x08\x12#\n\x05stamp\x18\x05 \x01(\x0b\x32\x14.swarmd.v1.DataStamp\x12\x11\n\tsuccessor\x18\x06 \x01(\t\"\x84\x01\n\x06\x41\x63tion\x12\x0b\n\x07MEASURE\x10\x00\x12\t\n\x05\x43HECK\x10\x01\x12\x08\n\x04SEND\x10\x02\x12\x0b\n\x07RECEIVE\x10\x03\x12\t\n\x05\x41\x44OPT\x10\x04\x12\n\n\x06\x43REATE\x10\x05\x12\x0e\n\nMARK_STALE\x10\x06\x12\n\n\x06REMOVE\x10\x07\x12\x0c\n\x08\x41\x43TIVATE\x10\x08\x12\n\n\x06RENAME\x10\t2\xd8\x03\n\x04\x44\x61ta\x12l\n\nReportData\x12\x1c.swarmd.v1.ReportDataRequest\x1a\x1d.swarmd.v1.ReportDataResponse\"!\xda\xe4\x19\x1d\n\rswarm-manager\n\x0cswarm-worker\x12X\n\x08ListData\x12\x1a.swarmd.v1.ListDataRequest\x1a\x1b.swarmd.v1.ListDataResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12P\n\x08MoveData\x12\x1a.swarmd.v1.MoveDataRequest\x1a\x13.swarmd.v1.DataMove\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12V\n\x0bGetDataMove\x12\x1d.swarmd.v1.GetDataMoveRequest\x1a\x13.swarmd.v1.DataMove\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12^\n\nRemoveData\x12\x1c.swarmd.v1.RemoveDataRequest\x1a\x1d.swarmd.v1.RemoveDataResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,6 +35,8 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_REPORTDATAREQUEST_DIRECTORIESENTRY']._loaded_options = None
   _globals['_REPORTDATAREQUEST_DIRECTORIESENTRY']._serialized_options = b'8\001'
+  _globals['_REPORTDATAREQUEST_COPIESENTRY']._loaded_options = None
+  _globals['_REPORTDATAREQUEST_COPIESENTRY']._serialized_options = b'8\001'
   _globals['_DATA'].methods_by_name['ReportData']._loaded_options = None
   _globals['_DATA'].methods_by_name['ReportData']._serialized_options = b'\332\344\031\035\n\rswarm-manager\n\014swarm-worker'
   _globals['_DATA'].methods_by_name['ListData']._loaded_options = None
@@ -46,39 +48,43 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_DATA'].methods_by_name['RemoveData']._loaded_options = None
   _globals['_DATA'].methods_by_name['RemoveData']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
   _globals['_REPLICADATA']._serialized_start=109
-  _globals['_REPLICADATA']._serialized_end=317
-  _globals['_DATACOPY']._serialized_start=319
-  _globals['_DATACOPY']._serialized_end=379
-  _globals['_DATAMOVE']._serialized_start=382
-  _globals['_DATAMOVE']._serialized_end=797
-  _globals['_DATAMOVE_MODE']._serialized_start=641
-  _globals['_DATAMOVE_MODE']._serialized_end=681
-  _globals['_DATAMOVE_STATE']._serialized_start=683
-  _globals['_DATAMOVE_STATE']._serialized_end=797
-  _globals['_REPORTDATAREQUEST']._serialized_start=800
-  _globals['_REPORTDATAREQUEST']._serialized_end=957
-  _globals['_REPORTDATAREQUEST_DIRECTORIESENTRY']._serialized_start=907
-  _globals['_REPORTDATAREQUEST_DIRECTORIESENTRY']._serialized_end=957
-  _globals['_REPORTDATARESPONSE']._serialized_start=959
-  _globals['_REPORTDATARESPONSE']._serialized_end=979
-  _globals['_LISTDATAREQUEST']._serialized_start=981
-  _globals['_LISTDATAREQUEST']._serialized_end=998
-  _globals['_LISTDATARESPONSE']._serialized_start=1000
-  _globals['_LISTDATARESPONSE']._serialized_end=1065
-  _globals['_DATADIRECTORY']._serialized_start=1067
-  _globals['_DATADIRECTORY']._serialized_end=1193
-  _globals['_MOVEDATAREQUEST']._serialized_start=1195
-  _globals['_MOVEDATAREQUEST']._serialized_end=1286
-  _globals['_GETDATAMOVEREQUEST']._serialized_start=1288
-  _globals['_GETDATAMOVEREQUEST']._serialized_end=1325
-  _globals['_REMOVEDATAREQUEST']._serialized_start=1327
-  _globals['_REMOVEDATAREQUEST']._serialized_end=1377
-  _globals['_REMOVEDATARESPONSE']._serialized_start=1379
-  _globals['_REMOVEDATARESPONSE']._serialized_end=1399
-  _globals['_DATACALL']._serialized_start=1402
-  _globals['_DATACALL']._serialized_end=1620
-  _globals['_DATACALL_ACTION']._serialized_start=1514
-  _globals['_DATACALL_ACTION']._serialized_end=1620
-  _globals['_DATA']._serialized_start=1623
-  _globals['_DATA']._serialized_end=2095
+  _globals['_REPLICADATA']._serialized_end=407
+  _globals['_DATASTAMP']._serialized_start=409
+  _globals['_DATASTAMP']._serialized_end=485
+  _globals['_DATACOPY']._serialized_start=488
+  _globals['_DATACOPY']._serialized_end=621
+  _globals['_DATAMOVE']._serialized_start=624
+  _globals['_DATAMOVE']._serialized_end=1069
+  _globals['_DATAMOVE_MODE']._serialized_start=901
+  _globals['_DATAMOVE_MODE']._serialized_end=953
+  _globals['_DATAMOVE_STATE']._serialized_start=955
+  _globals['_DATAMOVE_STATE']._serialized_end=1069
+  _globals['_REPORTDATAREQUEST']._serialized_start=1072
+  _globals['_REPORTDATAREQUEST']._serialized_end=1355
+  _globals['_REPORTDATAREQUEST_DIRECTORIESENTRY']._serialized_start=1237
+  _globals['_REPORTDATAREQUEST_DIRECTORIESENTRY']._serialized_end=1287
+  _globals['_REPORTDATAREQUEST_COPIESENTRY']._serialized_start=1289
+  _globals['_REPORTDATAREQUEST_COPIESENTRY']._serialized_end=1355
+  _globals['_REPORTDATARESPONSE']._serialized_start=1357
+  _globals['_REPORTDATARESPONSE']._serialized_end=1377
+  _globals['_LISTDATAREQUEST']._serialized_start=1379
+  _globals['_LISTDATAREQUEST']._serialized_end=1396
+  _globals['_LISTDATARESPONSE']._serialized_start=1398
+  _globals['_LISTDATARESPONSE']._serialized_end=1463
+  _globals['_DATADIRECTORY']._serialized_start=1466
+  _globals['_DATADIRECTORY']._serialized_end=1660
+  _globals['_MOVEDATAREQUEST']._serialized_start=1663
+  _globals['_MOVEDATAREQUEST']._serialized_end=1793
+  _globals['_GETDATAMOVEREQUEST']._serialized_start=1795
+  _globals['_GETDATAMOVEREQUEST']._serialized_end=1832
+  _globals['_REMOVEDATAREQUEST']._serialized_start=1834
+  _globals['_REMOVEDATAREQUEST']._serialized_end=1884
+  _globals['_REMOVEDATARESPONSE']._serialized_start=1886
+  _globals['_REMOVEDATARESPONSE']._serialized_end=1906
+  _globals['_DATACALL']._serialized_start=1909
+  _globals['_DATACALL']._serialized_end=2210
+  _globals['_DATACALL_ACTION']._serialized_start=2078
+  _globals['_DATACALL_ACTION']._serialized_end=2210
+  _globals['_DATA']._serialized_start=2213
+  _globals['_DATA']._serialized_end=2685
 # @@protoc_insertion_point(module_scope)

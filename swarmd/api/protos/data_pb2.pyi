@@ -33,10 +33,17 @@ class ReplicaData(_message.Message):
     COPIES_FIELD_NUMBER: _builtins.int
     SUPERSEDED_FIELD_NUMBER: _builtins.int
     MOVE_FIELD_NUMBER: _builtins.int
+    ACTIVATION_FIELD_NUMBER: _builtins.int
+    STACK_FIELD_NUMBER: _builtins.int
+    PROGRAMS_FIELD_NUMBER: _builtins.int
     id: _builtins.str
-    """SERVICE_NAME.SLOT"""
+    """SERVICE_NAME.SLOT, or DATA_NAME.1"""
     format: _builtins.int
-    """The version of this record, which is 1."""
+    """The version of this record, which is 2. Version 1 lacks the optional fields from 8 on, and the
+    stamps, which the next reports add.
+    """
+    stack: _builtins.str
+    """The stack of the services that last used the data."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property
@@ -45,7 +52,7 @@ class ReplicaData(_message.Message):
 
     @_builtins.property
     def copies(self) -> _containers.RepeatedCompositeFieldContainer[Global___DataCopy]:
-        """The directories that nodes have reported. Empty ones are not reported."""
+        """The directories that nodes have reported."""
 
     @_builtins.property
     def superseded(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -53,6 +60,14 @@ class ReplicaData(_message.Message):
 
     @_builtins.property
     def move(self) -> Global___DataMove: ...
+    @_builtins.property
+    def activation(self) -> Global___DataStamp:
+        """The stamp that the home has to be given before a task can use it."""
+
+    @_builtins.property
+    def programs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Checksums of their commands, by which a deployment recognizes a renamed service."""
+
     def __init__(
         self,
         *,
@@ -63,14 +78,53 @@ class ReplicaData(_message.Message):
         copies: _abc.Iterable[Global___DataCopy] | None = ...,
         superseded: _abc.Iterable[_builtins.str] | None = ...,
         move: Global___DataMove | None = ...,
+        activation: Global___DataStamp | None = ...,
+        stack: _builtins.str | None = ...,
+        programs: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["home", b"home", "meta", b"meta", "move", b"move"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_stack", b"_stack", "activation", b"activation", "home", b"home", "meta", b"meta", "move", b"move", "stack", b"stack"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["copies", b"copies", "format", b"format", "home", b"home", "id", b"id", "meta", b"meta", "move", b"move", "superseded", b"superseded"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_stack", b"_stack", "activation", b"activation", "copies", b"copies", "format", b"format", "home", b"home", "id", b"id", "meta", b"meta", "move", b"move", "programs", b"programs", "stack", b"stack", "superseded", b"superseded"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__stack: _TypeAlias = _typing.Literal["stack"]  # noqa: Y015
+    _WhichOneofArgType__stack: _TypeAlias = _typing.Literal["_stack", b"_stack"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__stack) -> _WhichOneofReturnType__stack | None: ...
+
+Global___ReplicaData: _TypeAlias = ReplicaData  # noqa: Y015
+
+@_typing.final
+class DataStamp(_message.Message):
+    """The identity and age of a directory."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ID_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
+    USED_AT_FIELD_NUMBER: _builtins.int
+    FILLED_FIELD_NUMBER: _builtins.int
+    id: _builtins.str
+    """The same for all copies. Empty if the node is older than 0.6.0."""
+    generation: _builtins.int
+    """Increases with each move, and each time that an operator chooses a copy."""
+    used_at: _builtins.int
+    """The Unix time of the last use by a task, or 0. It never decreases."""
+    filled: _builtins.bool
+    """Whether the directory has had files in this generation."""
+    def __init__(
+        self,
+        *,
+        id: _builtins.str = ...,
+        generation: _builtins.int = ...,
+        used_at: _builtins.int = ...,
+        filled: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["filled", b"filled", "generation", b"generation", "id", b"id", "used_at", b"used_at"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___ReplicaData: _TypeAlias = ReplicaData  # noqa: Y015
+Global___DataStamp: _TypeAlias = DataStamp  # noqa: Y015
 
 @_typing.final
 class DataCopy(_message.Message):
@@ -79,21 +133,33 @@ class DataCopy(_message.Message):
     NODE_ID_FIELD_NUMBER: _builtins.int
     HOSTNAME_FIELD_NUMBER: _builtins.int
     STALE_FIELD_NUMBER: _builtins.int
+    STAMP_FIELD_NUMBER: _builtins.int
+    MISSING_FIELD_NUMBER: _builtins.int
+    TENTATIVE_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     hostname: _builtins.str
     """Identifies the host after its node has been removed."""
     stale: _builtins.bool
     """The node starts no task on this copy, because the replica has moved."""
+    missing: _builtins.bool
+    """The node remembers the directory, but its files are gone."""
+    tentative: _builtins.bool
+    """For a home: a first task was assigned, which may not have created the directory."""
+    @_builtins.property
+    def stamp(self) -> Global___DataStamp: ...
     def __init__(
         self,
         *,
         node_id: _builtins.str = ...,
         hostname: _builtins.str = ...,
         stale: _builtins.bool = ...,
+        stamp: Global___DataStamp | None = ...,
+        missing: _builtins.bool = ...,
+        tentative: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["stamp", b"stamp"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["hostname", b"hostname", "node_id", b"node_id", "stale", b"stale"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["hostname", b"hostname", "missing", b"missing", "node_id", b"node_id", "stale", b"stale", "stamp", b"stamp", "tentative", b"tentative"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -113,12 +179,16 @@ class DataMove(_message.Message):
         NO_COPY: DataMove._Mode.ValueType  # 1
         """The target already has the data."""
         EMPTY: DataMove._Mode.ValueType  # 2
+        RENAME: DataMove._Mode.ValueType  # 3
+        """The data stays on its node, and gets another name."""
 
     class Mode(_Mode, metaclass=_ModeEnumTypeWrapper): ...
     COPY: DataMove.Mode.ValueType  # 0
     NO_COPY: DataMove.Mode.ValueType  # 1
     """The target already has the data."""
     EMPTY: DataMove.Mode.ValueType  # 2
+    RENAME: DataMove.Mode.ValueType  # 3
+    """The data stays on its node, and gets another name."""
 
     class _State:
         ValueType = _typing.NewType("ValueType", _builtins.int)
@@ -156,6 +226,7 @@ class DataMove(_message.Message):
     TOTAL_BYTES_FIELD_NUMBER: _builtins.int
     COPIED_BYTES_FIELD_NUMBER: _builtins.int
     SWITCHED_AT_FIELD_NUMBER: _builtins.int
+    NEW_NAME_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     mode: Global___DataMove.Mode.ValueType
     state: Global___DataMove.State.ValueType
@@ -165,6 +236,7 @@ class DataMove(_message.Message):
     """Not stored."""
     switched_at: _builtins.int
     """The store version at which the target became the replica's home."""
+    new_name: _builtins.str
     @_builtins.property
     def source(self) -> Global___DataCopy: ...
     @_builtins.property
@@ -181,10 +253,11 @@ class DataMove(_message.Message):
         total_bytes: _builtins.int = ...,
         copied_bytes: _builtins.int = ...,
         switched_at: _builtins.int = ...,
+        new_name: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["source", b"source", "target", b"target"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["copied_bytes", b"copied_bytes", "error", b"error", "id", b"id", "mode", b"mode", "source", b"source", "state", b"state", "switched_at", b"switched_at", "target", b"target", "total_bytes", b"total_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copied_bytes", b"copied_bytes", "error", b"error", "id", b"id", "mode", b"mode", "new_name", b"new_name", "source", b"source", "state", b"state", "switched_at", b"switched_at", "target", b"target", "total_bytes", b"total_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -214,23 +287,50 @@ class ReportDataRequest(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class CopiesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> Global___DataCopy: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: Global___DataCopy | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     DIRECTORIES_FIELD_NUMBER: _builtins.int
     IS_FIRST_FIELD_NUMBER: _builtins.int
+    COPIES_FIELD_NUMBER: _builtins.int
     is_first: _builtins.bool
     """The first report of a session. A directory that appears later may still be incomplete."""
     @_builtins.property
     def directories(self) -> _containers.ScalarMap[_builtins.str, _builtins.bool]:
-        """Whether each directory is stale, by replica."""
+        """Whether each directory with files is stale, by replica."""
+
+    @_builtins.property
+    def copies(self) -> _containers.MessageMap[_builtins.str, Global___DataCopy]:
+        """Since 0.6.0: the details of those, and of the directories that have only a stamp."""
 
     def __init__(
         self,
         *,
         directories: _abc.Mapping[_builtins.str, _builtins.bool] | None = ...,
         is_first: _builtins.bool = ...,
+        copies: _abc.Mapping[_builtins.str, Global___DataCopy] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["directories", b"directories", "is_first", b"is_first"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copies", b"copies", "directories", b"directories", "is_first", b"is_first"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -297,6 +397,9 @@ class DataDirectory(_message.Message):
     ERROR_FIELD_NUMBER: _builtins.int
     BYTES_FIELD_NUMBER: _builtins.int
     PATH_FIELD_NUMBER: _builtins.int
+    STAMP_FIELD_NUMBER: _builtins.int
+    STACK_FIELD_NUMBER: _builtins.int
+    IN_USE_FIELD_NUMBER: _builtins.int
     replica: _builtins.str
     node_id: _builtins.str
     hostname: _builtins.str
@@ -306,6 +409,10 @@ class DataDirectory(_message.Message):
     """Why the directory could not be measured."""
     bytes: _builtins.int
     path: _builtins.str
+    stack: _builtins.str
+    in_use: _builtins.bool
+    @_builtins.property
+    def stamp(self) -> Global___DataStamp: ...
     def __init__(
         self,
         *,
@@ -316,10 +423,13 @@ class DataDirectory(_message.Message):
         error: _builtins.str = ...,
         bytes: _builtins.int = ...,
         path: _builtins.str = ...,
+        stamp: Global___DataStamp | None = ...,
+        stack: _builtins.str = ...,
+        in_use: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["stamp", b"stamp"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes", b"bytes", "error", b"error", "hostname", b"hostname", "node_id", b"node_id", "path", b"path", "replica", b"replica", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes", b"bytes", "error", b"error", "hostname", b"hostname", "in_use", b"in_use", "node_id", b"node_id", "path", b"path", "replica", b"replica", "stack", b"stack", "stamp", b"stamp", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -332,19 +442,27 @@ class MoveDataRequest(_message.Message):
     REPLICA_FIELD_NUMBER: _builtins.int
     NODE_ID_FIELD_NUMBER: _builtins.int
     MODE_FIELD_NUMBER: _builtins.int
+    ALLOW_STALE_FIELD_NUMBER: _builtins.int
+    NEW_NAME_FIELD_NUMBER: _builtins.int
     replica: _builtins.str
     node_id: _builtins.str
     mode: Global___DataMove.Mode.ValueType
+    allow_stale: _builtins.bool
+    """NO_COPY"""
+    new_name: _builtins.str
+    """RENAME, which needs no node."""
     def __init__(
         self,
         *,
         replica: _builtins.str = ...,
         node_id: _builtins.str = ...,
         mode: Global___DataMove.Mode.ValueType = ...,
+        allow_stale: _builtins.bool = ...,
+        new_name: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["mode", b"mode", "node_id", b"node_id", "replica", b"replica"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["allow_stale", b"allow_stale", "mode", b"mode", "new_name", b"new_name", "node_id", b"node_id", "replica", b"replica"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -432,7 +550,11 @@ class DataCall(_message.Message):
         CREATE: DataCall._Action.ValueType  # 5
         """Creates an empty directory."""
         MARK_STALE: DataCall._Action.ValueType  # 6
+        """Does nothing if the directory has a later generation than `stamp`."""
         REMOVE: DataCall._Action.ValueType  # 7
+        ACTIVATE: DataCall._Action.ValueType  # 8
+        """Gives the directory `stamp` unless it already has it, and responds with a DataDirectory."""
+        RENAME: DataCall._Action.ValueType  # 9
 
     class Action(_Action, metaclass=_ActionEnumTypeWrapper): ...
     MEASURE: DataCall.Action.ValueType  # 0
@@ -448,17 +570,29 @@ class DataCall(_message.Message):
     CREATE: DataCall.Action.ValueType  # 5
     """Creates an empty directory."""
     MARK_STALE: DataCall.Action.ValueType  # 6
+    """Does nothing if the directory has a later generation than `stamp`."""
     REMOVE: DataCall.Action.ValueType  # 7
+    ACTIVATE: DataCall.Action.ValueType  # 8
+    """Gives the directory `stamp` unless it already has it, and responds with a DataDirectory."""
+    RENAME: DataCall.Action.ValueType  # 9
 
     ACTION_FIELD_NUMBER: _builtins.int
     REPLICA_FIELD_NUMBER: _builtins.int
     BYTES_FIELD_NUMBER: _builtins.int
     NUMERIC_OWNERS_FIELD_NUMBER: _builtins.int
+    STAMP_FIELD_NUMBER: _builtins.int
+    SUCCESSOR_FIELD_NUMBER: _builtins.int
     action: Global___DataCall.Action.ValueType
     replica: _builtins.str
     bytes: _builtins.int
     numeric_owners: _builtins.bool
     """Keep the IDs of owners instead of their names."""
+    successor: _builtins.str
+    """The new name for RENAME, or the new host for MARK_STALE."""
+    @_builtins.property
+    def stamp(self) -> Global___DataStamp:
+        """The stamp of the current copy."""
+
     def __init__(
         self,
         *,
@@ -466,10 +600,12 @@ class DataCall(_message.Message):
         replica: _builtins.str = ...,
         bytes: _builtins.int = ...,
         numeric_owners: _builtins.bool = ...,
+        stamp: Global___DataStamp | None = ...,
+        successor: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["stamp", b"stamp"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "bytes", b"bytes", "numeric_owners", b"numeric_owners", "replica", b"replica"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "bytes", b"bytes", "numeric_owners", b"numeric_owners", "replica", b"replica", "stamp", b"stamp", "successor", b"successor"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

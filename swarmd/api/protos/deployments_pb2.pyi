@@ -393,6 +393,7 @@ class StartDeploymentRequest(_message.Message):
     ROLLBACK_ON_FAILURE_FIELD_NUMBER: _builtins.int
     AFTER_FIELD_NUMBER: _builtins.int
     DIRECTORY_FIELD_NUMBER: _builtins.int
+    EMPTY_DATA_FIELD_NUMBER: _builtins.int
     REVISION_FIELD_NUMBER: _builtins.int
     DATA_FIELD_NUMBER: _builtins.int
     id: _builtins.str
@@ -407,6 +408,8 @@ class StartDeploymentRequest(_message.Message):
     """DEPLOY: the sequence of the stack's latest deployment when the specs were prepared."""
     directory: _builtins.str
     """DEPLOY: the directory of the Compose file."""
+    empty_data: _builtins.bool
+    """DEPLOY: create empty data directories, even if the change looks like a rename."""
     revision: _builtins.int
     """ROLLBACK: 0 selects the last release that is not known to have failed."""
     data: _builtins.bytes
@@ -428,12 +431,13 @@ class StartDeploymentRequest(_message.Message):
         rollback_on_failure: _builtins.bool = ...,
         after: _builtins.int = ...,
         directory: _builtins.str = ...,
+        empty_data: _builtins.bool = ...,
         revision: _builtins.int = ...,
         data: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "after", b"after", "data", b"data", "detached", b"detached", "directory", b"directory", "id", b"id", "prune", b"prune", "revision", b"revision", "rollback_on_failure", b"rollback_on_failure", "specs", b"specs", "subject", b"subject", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "after", b"after", "data", b"data", "detached", b"detached", "directory", b"directory", "empty_data", b"empty_data", "id", b"id", "prune", b"prune", "revision", b"revision", "rollback_on_failure", b"rollback_on_failure", "specs", b"specs", "subject", b"subject", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -365,9 +365,12 @@ class Node(_message.Message):
     ROLE_FIELD_NUMBER: _builtins.int
     ATTACHMENTS_FIELD_NUMBER: _builtins.int
     VXLANUDPPORT_FIELD_NUMBER: _builtins.int
+    UNREPORTED_SINCE_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     role: _types_pb2.NodeRole.ValueType
     VXLANUDPPort: _builtins.int
+    unreported_since: _builtins.int
+    """A swarmd extension: the store version of a restore, until the node has reported its data."""
     @_builtins.property
     def meta(self) -> Global___Meta: ...
     @_builtins.property
@@ -399,10 +402,11 @@ class Node(_message.Message):
         role: _types_pb2.NodeRole.ValueType = ...,
         attachments: _abc.Iterable[Global___NetworkAttachment] | None = ...,
         VXLANUDPPort: _builtins.int = ...,
+        unreported_since: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["attachment", b"attachment", "certificate", b"certificate", "description", b"description", "manager_status", b"manager_status", "meta", b"meta", "spec", b"spec", "status", b"status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["VXLANUDPPort", b"VXLANUDPPort", "attachment", b"attachment", "attachments", b"attachments", "certificate", b"certificate", "description", b"description", "id", b"id", "manager_status", b"manager_status", "meta", b"meta", "role", b"role", "spec", b"spec", "status", b"status"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["VXLANUDPPort", b"VXLANUDPPort", "attachment", b"attachment", "attachments", b"attachments", "certificate", b"certificate", "description", b"description", "id", b"id", "manager_status", b"manager_status", "meta", b"meta", "role", b"role", "spec", b"spec", "status", b"status", "unreported_since", b"unreported_since"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

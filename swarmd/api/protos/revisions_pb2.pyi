@@ -724,6 +724,10 @@ class GetPreviewRequest(_message.Message):
 
     SPECS_FIELD_NUMBER: _builtins.int
     REMOVED_SERVICE_IDS_FIELD_NUMBER: _builtins.int
+    OMITTED_SERVICE_IDS_FIELD_NUMBER: _builtins.int
+    EMPTY_DATA_FIELD_NUMBER: _builtins.int
+    empty_data: _builtins.bool
+    """As in StartDeploymentRequest."""
     @_builtins.property
     def specs(self) -> _containers.RepeatedCompositeFieldContainer[_specs_pb2.ServiceSpec]:
         """The services to create or update, matched by name, with dependencies first. Secrets and
@@ -732,15 +736,21 @@ class GetPreviewRequest(_message.Message):
 
     @_builtins.property
     def removed_service_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def omitted_service_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The services that stay in the stack, although its files no longer have them."""
+
     def __init__(
         self,
         *,
         specs: _abc.Iterable[_specs_pb2.ServiceSpec] | None = ...,
         removed_service_ids: _abc.Iterable[_builtins.str] | None = ...,
+        omitted_service_ids: _abc.Iterable[_builtins.str] | None = ...,
+        empty_data: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["removed_service_ids", b"removed_service_ids", "specs", b"specs"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["empty_data", b"empty_data", "omitted_service_ids", b"omitted_service_ids", "removed_service_ids", b"removed_service_ids", "specs", b"specs"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -772,6 +782,7 @@ class GetPreviewResponse(_message.Message):
 
     OUTDATED_TASK_IDS_FIELD_NUMBER: _builtins.int
     DATA_NOTICES_FIELD_NUMBER: _builtins.int
+    DIRECTORY_NOTICES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def outdated_task_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The running tasks that do not match the new specs."""
@@ -780,15 +791,20 @@ class GetPreviewResponse(_message.Message):
     def data_notices(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """The local data that the replacements of those tasks would lack, by task ID."""
 
+    @_builtins.property
+    def directory_notices(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The data directories that would start empty or stay behind."""
+
     def __init__(
         self,
         *,
         outdated_task_ids: _abc.Iterable[_builtins.str] | None = ...,
         data_notices: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        directory_notices: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["data_notices", b"data_notices", "outdated_task_ids", b"outdated_task_ids"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data_notices", b"data_notices", "directory_notices", b"directory_notices", "outdated_task_ids", b"outdated_task_ids"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -70,6 +70,7 @@ SINCE: Final[dict[str, str]] = {
     "service.artifact-writable": "0.5.0",
     "grant.limits": "0.5.0",
     "record": "0.6.0",
+    "service.data-name": "0.6.0",
     "deployment.operation": "0.6.0",
 }
 """The first release that can read each kind of object, by the kind's name in the store."""

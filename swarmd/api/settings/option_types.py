@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Flag, StrEnum, auto
 from typing import Final, Generic, TypeVar
 
@@ -303,6 +303,12 @@ def _dependencies(text: str) -> Mapping[str, Condition]:
     return conditions
 
 
+def _data_name(text: str) -> str:
+    if not REPLICA_NAME.fullmatch(f"{text}.1"):
+        raise ValueError('must have up to 63 letters, digits, "-" and "_", with its stack\'s name')
+    return text
+
+
 def _replica(text: str) -> str:
     name = text if "." in text else f"{text}.1"
     if not REPLICA_NAME.fullmatch(name):
@@ -313,6 +319,9 @@ def _replica(text: str) -> str:
 REPLICA_NAME: Final = re.compile(r"([A-Za-z0-9][A-Za-z0-9_-]{0,62})\.(0|[1-9][0-9]{0,8})")
 REPLICA: Final = OptionType("SERVICE[.SLOT]", _replica)
 BOOLEAN: Final = OptionType("true|false", _boolean, switch=("false", "true"))
+NAMED_DATA: Final = "named"
+DATA_SWITCH: Final = replace(BOOLEAN, parse=lambda text: text == NAMED_DATA or _boolean(text))
+DATA_NAME: Final = OptionType("NAME", _data_name)
 ON_OFF: Final = OptionType("on|off", _boolean, switch=("off", "on"))
 AUTO: Final = OptionType("auto", _auto, switch=("", "auto"))
 COMMAND: Final = OptionType("COMMAND", str)

@@ -650,13 +650,24 @@ class ServiceOptions:
     )
     data_directory: bool = _option(
         "swarmd.data-directory",
-        option_types.BOOLEAN,
+        option_types.DATA_SWITCH,
         Scope.PROCESS,
         "Give each replica a persistent directory in $DATA_DIRECTORY, and pin it to its node",
         default="false",
         example="true",
         rejects_task=True,
         feature=_ARTIFACTS,
+        traits=Trait.DATA_DIRECTORY,
+    )
+    data_name: str = _option(
+        labels.DATA_NAME,
+        option_types.DATA_NAME,
+        Scope.PROCESS,
+        "Use one $DATA_DIRECTORY, on one node, for all replicas and services with this name",
+        unset="",
+        example="app",
+        rejects_task=True,
+        feature="service.data-name",
         traits=Trait.DATA_DIRECTORY,
     )
     shared_data: bool = _option(
@@ -1080,6 +1091,7 @@ def _parse(texts: frozenset[tuple[str, str]]) -> ServiceOptions:
             invalid[option] = text
             if option.if_invalid is not None:
                 values[option.name] = option.if_invalid
+    values["data_directory"] |= bool(values["data_name"])
     values["pin"] |= values["data_directory"]
     used = tuple(
         option

@@ -7,6 +7,7 @@ from typing import Any, Final
 import click
 from grpc import aio
 
+from swarmd.api import times
 from swarmd.api.protos.data_pb2 import (
     DataDirectory,
     DataMove,
@@ -22,7 +23,7 @@ from swarmd.ctl.client.older_releases import call_or_explain
 from swarmd.ctl.client.reconnection import wait_for_manager
 from swarmd.ctl.client.resolve import resolve
 from swarmd.ctl.output.formats import list_format_option, show_list
-from swarmd.ctl.output.render import format_size
+from swarmd.ctl.output.render import format_short_age, format_size
 from swarmd.errors import FailedPreconditionError
 
 _COLUMNS: Final = {
@@ -33,14 +34,20 @@ _COLUMNS: Final = {
     "Size": "SIZE",
     "Bytes": "BYTES",
     "State": "STATE",
+    "LastUsed": "LAST USED",
     "Path": "PATH",
     "Error": "ERROR",
 }
-_DEFAULT_COLUMNS: Final = ("Replica", "Node", "Size", "State", "Error")
+_DEFAULT_COLUMNS: Final = ("Replica", "Node", "Size", "State", "LastUsed", "Error")
 _UNSUPPORTED: Final = "the manager does not support this command: upgrade all managers to 0.5.0"
 _POLL_SECONDS: Final = 0.1
 _PROGRESS_SECONDS: Final = 5.0
 _REMOVE_SECONDS: Final = 120.0
+
+
+def _name(text: str) -> str:
+    """Complete the name of named data, or of a service's first replica."""
+    return text if "." in text else f"{text}.1"
 
 
 @click.group(cls=AliasedGroup)
@@ -75,28 +82,38 @@ def _fields(directory: DataDirectory) -> dict[str, Any]:
         "Size": "" if directory.error else format_size(directory.bytes),
         "Bytes": directory.bytes,
         "State": directory.state,
+        "LastUsed": "now"
+        if directory.in_use
+        else format_short_age(times.timestamp(directory.stamp.used_at)),
         "Path": directory.path,
         "Error": directory.error,
     }
 
 
 @data.command(examples="swarmctl data move shop_db.1 node2")
-@click.argument("replica")
+@click.argument("replica", type=_name)
 @click.argument("node")
 @click.option("--no-copy", is_flag=True, help="Use the data that is already on the node")
 @click.option("--empty", is_flag=True, help="Start with an empty directory")
+@click.option("--allow-stale", is_flag=True, help="Let --no-copy use a copy that is outdated")
 @with_control
-async def move(control: Control, replica: str, node: str, no_copy: bool, empty: bool) -> None:
+async def move(
+    control: Control, replica: str, node: str, *, no_copy: bool, empty: bool, allow_stale: bool
+) -> None:
     """Move a replica and its data directory to another node
 
-    REPLICA is SERVICE.SLOT. It is stopped during the copy, and the source directory is kept.
+    REPLICA is a name from `swarmctl data ls`. All services that use the directory are stopped
+    during the copy, and the source directory is kept.
 
     The move continues if this command is interrupted. Repeat the command to follow it, or move the
     replica to its source node to cancel it.
     """
     if no_copy and empty:
         raise click.UsageError("--no-copy and --empty cannot be combined")
+    if allow_stale and not no_copy:
+        raise click.UsageError("--allow-stale requires --no-copy")
     request = MoveDataRequest(
+        allow_stale=allow_stale,
         replica=replica,
         node_id=(await resolve(control, "node", node)).id,
         mode=DataMove.NO_COPY if no_copy else DataMove.EMPTY if empty else DataMove.COPY,
@@ -112,6 +129,25 @@ async def move(control: Control, replica: str, node: str, no_copy: bool, empty: 
     if result.mode == DataMove.COPY and result.switched_at:
         command = f"swarmctl data rm {replica} {result.source.hostname}"
         click.echo(f"The source directory was kept. To delete it: {command}")
+
+
+@data.command(examples="swarmctl data rename shop_db.1 shop_mysql.1")
+@click.argument("replica", type=_name)
+@click.argument("new_name", type=_name)
+@with_control
+async def rename(control: Control, replica: str, new_name: str) -> None:
+    """Hand a data directory to a renamed service or stack
+
+    Nothing is copied. The services that use the old name stop, and wait until you deploy the new
+    name or rename the directory back.
+    """
+    request = MoveDataRequest(replica=replica, mode=DataMove.RENAME, new_name=new_name)
+    started = await call_or_explain(control.data.MoveData(request), _UNSUPPORTED)
+    if (result := await _follow(control, replica, started)).state != DataMove.SUCCEEDED:
+        raise FailedPreconditionError(
+            f"failed to rename {replica}: {result.error or 'it was cancelled'}"
+        )
+    click.echo(f"Renamed {replica} to {new_name}")
 
 
 async def _follow(control: Control, replica: str, started: DataMove) -> DataMove:
@@ -148,7 +184,7 @@ def _describe_failure(replica: str, result: DataMove) -> str:
     source, cause = result.source.hostname, result.error or "the move was cancelled"
     if not result.switched_at:
         return f"{replica} {f'stays on {source}' if source else 'was not moved'}: {cause}"
-    undo = f"; to return to the source: swarmctl data move --no-copy {replica} {source}"
+    undo = f"; to return: swarmctl data move --no-copy --allow-stale {replica} {source}"
     return f"{replica} was moved, but {cause}{undo if result.mode == DataMove.COPY else ''}"
 
 
@@ -162,6 +198,34 @@ async def rm(control: Control, replica: str, node: str) -> None:
     This cannot be undone. A directory that a service uses cannot be deleted until the service is
     stopped. If the node has been removed, the cluster only forgets the directory.
     """
+    await _remove(control, replica, node)
+    click.echo(replica)
+
+
+async def _remove(control: Control, replica: str, node: str) -> None:
     request = RemoveDataRequest(replica=replica, node=node)
     await call_or_explain(control.data.RemoveData(request, timeout=_REMOVE_SECONDS), _UNSUPPORTED)
-    click.echo(replica)
+
+
+async def delete_stack_data(control: Control, stack: str) -> int:
+    """Delete each copy of a removed stack's directories, and return the exit status."""
+    listed = await call_or_explain(control.data.ListData(ListDataRequest()), _UNSUPPORTED)
+    if not all(directory.HasField("stamp") for directory in listed.directories):
+        raise FailedPreconditionError("the data was kept: upgrade the managers, and try again")
+    # A service of another stack may still use one of them.
+    used = {item.replica for item in listed.directories if item.state not in ("orphaned", "stale")}
+    status = 0
+    for directory in listed.directories:
+        if not stack or directory.stack != stack:
+            continue
+        subject = f"data {directory.replica} on {directory.hostname}"
+        if directory.replica in used:
+            click.echo(f"Keeping {subject}: another service uses it")
+            continue
+        click.echo(f"Deleting {subject}")
+        try:
+            await _remove(control, directory.replica, directory.node_id)
+        except aio.AioRpcError as error:
+            click.echo(f"failed to delete {subject}: {error.details()}", err=True)
+            status = 1
+    return status

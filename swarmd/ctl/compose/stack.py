@@ -71,6 +71,8 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
                 message = f"data_from: {replica.partition('.')[0]} is not a service of this file"
                 raise ComposeError(message, ("services", key))
             options.set_option(spec, options.OPTIONS["data_from"], f"{name}_{replica}")
+        if data_name := options.of_service(spec).data_name:
+            options.set_option(spec, options.OPTIONS["data_name"], f"{name}_{data_name}")
         warnings += (ComposeError(text, ("services", key, "ports")) for text in port_warnings)
         warnings += (
             ComposeError(text, ("services", key)) for text in service_warnings.of_spec(spec)

@@ -53,9 +53,11 @@ def test_directory_that_is_marked_as_stale(node, other):
     wait_starts(other, "stale", "two")
     directory(other, "stale").with_suffix(".stale").touch()
     ctl(node, "service update --force --detach stale")
-    error = wait_advice(node, "stale", "is stale")
-    assert "stale" in follow(node, error, "swarmctl data ls")
-    follow(node, error, "swarmctl data move --no-copy", NODE="two")
+    wait_advice(node, "stale", "is stale on two")
+    wait(lambda: listed(node, "stale") == {"two": "stale"}, "the report")
+    move = "data move --no-copy stale.1 two"
+    assert "stale" in follow(node, refusal(node, move), "swarmctl data ls")
+    ctl(node, f"{move} --allow-stale")
     wait_replicas(node, "stale", "1/1")
     wait(lambda: listed(node, "stale") == {"two": "current"}, "the current copy")
 

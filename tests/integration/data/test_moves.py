@@ -112,7 +112,10 @@ def test_move_keeps_files_owners_and_source_and_can_be_repeated(one, two):
         ctl(one, "data", "rm", "db.1", host)
         ctl(one, "data", "move", "db.1", host)
     wait_starts(two, "db", "one", "two", "one", "two")
-    ctl(one, "data", "move", "--no-copy", "db.1", "one")
+    assert "--allow-stale" in refusal(one, "data", "move", "--no-copy", "db.1", "one")
+    used = listed(one, "db", "LastUsed")
+    assert (used["two"], used["one"].endswith(" ago")) == ("now", True)
+    ctl(one, "data", "move", "--no-copy", "--allow-stale", "db.1", "one")
     wait_starts(one, "db", "one", "two", "one", "one")
 
 

@@ -98,7 +98,7 @@ def test_backup_from_before_a_move_does_not_revive_the_source(one, two):
     swarmd(one, *restore)
     one.start()
 
-    wait_error(one, "db", "its data, which may be on two")
+    wait_error(one, "db", "the newest copy is on two")
     ctl(one, "data", "move", "--no-copy", "db.1", "two")
     wait_starts(two, "db", "one", "two", "two")
     wait_starts(one, "db", "one")

@@ -42,7 +42,7 @@ def test_only_a_partial_copy_is_discarded(dirs):
 
     directory.discard_partial()
     assert directory.has_data()
-    assert "is stale" in directory.why_unusable()
+    assert "is stale" in directory.obstacle().text
 
     directory.mark(directory.partial)
     assert not directory.has_data()

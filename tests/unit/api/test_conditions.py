@@ -115,6 +115,8 @@ LABELS = [
     (TaskLabel.EXCLUSIVE, "swarmd.exclusive", "85.000", 85.0),
     (TaskLabel.FAILURE_HOOK, "swarmd.aftermath", "true", True),
     (TaskLabel.PREVIOUS_NODE, "swarmd.previous-node", "n1", "n1"),
+    (TaskLabel.DATA, "swarmd.data", "db.1", "db.1"),
+    (TaskLabel.DATA_STAMP, "swarmd.data-stamp", "{}", "{}"),
     (TaskLabel.HOST, "swarmd.host", "n1", "n1"),
     (TaskLabel.SKIPPED_NODES, "swarmd.skipped-nodes", "n1,n2", frozenset({"n2", "n1"})),
     (TaskLabel.SKIPPED, "swarmd.skipped", "true", True),
@@ -167,9 +169,15 @@ def test_data_lock_is_a_kind_of_waiting():
     assert "t1" == TaskCondition.DATA_LOCKED.detail(status)
 
 
+def test_data_wait_is_a_kind_of_pin():
+    status = api.TaskStatus(err="pinned to its data, which may be on b; to use it: x; or y")
+    assert {TaskCondition.DATA_WAIT, TaskCondition.PINNED} == held(TaskCondition, status)
+    assert "may be on b" == TaskCondition.DATA_WAIT.detail(status)
+
+
 def test_every_condition_and_label_has_a_released_example():
     examples = {*ERRORS.values(), *MESSAGES.values(), *NODES.values()}.union(*UPDATES.values())
-    examples.add(TaskCondition.DATA_LOCKED)  # in the previous test
+    examples |= {TaskCondition.DATA_LOCKED, TaskCondition.DATA_WAIT}  # in the previous tests
     assert {None, *TaskCondition, *UpdateCondition, *NodeCondition} == examples
     labels = {label.key for name, label in vars(TaskLabel).items() if name.isupper()}
     assert labels == {key for _, key, _, _ in LABELS}

@@ -19,7 +19,8 @@ def task(labels: dict[str, str]) -> api.Task:
 @pytest.mark.parametrize("option", options.OPTIONS.values(), ids=lambda option: option.name)
 def test_example_sets_exactly_its_option(option: options.Option):
     values = options.of_service(spec({option.label: option.example}))
-    implied = [options.OPTIONS["pin"]] if option.name == "data_directory" else []
+    names = {"data_directory": ["pin"], "data_name": ["pin", "data_directory"]}.get(option.name, [])
+    implied = [options.OPTIONS[name] for name in names]
     assert ([*implied, option], {}) == (options.in_use(values), values.invalid)
 
 

@@ -2,13 +2,15 @@
 
 import asyncio
 import contextlib
+import errno
 from collections import defaultdict
 from pathlib import Path
 from typing import Final, Protocol
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.protos.data_pb2 import DataCall, DataDirectory
+from swarmd.api.conditions import TaskCondition
+from swarmd.api.protos.data_pb2 import DataCall, DataDirectory, DataStamp
 from swarmd.api.runtime import replica_data
 from swarmd.concurrency import OwnedTasks, wait_any
 from swarmd.errors import FailedPreconditionError, NotFoundError, SwarmError, UnimplementedError
@@ -73,19 +75,27 @@ class DataHandler:
             case DataCall.CHECK:
                 await asyncio.to_thread(self._require_room, directory, call.bytes)
             case DataCall.SEND:
-                self._require_unused(directory)
-                if reason := await asyncio.to_thread(directory.why_unusable):
-                    raise FailedPreconditionError(reason)
+                await self._require_current(directory, call)
                 await self._tools.send(directory.path, stream, numeric_owners=call.numeric_owners)
             case DataCall.RECEIVE:
                 await self._create(directory)
-                await _receive(self._tools, directory, stream)
+                await _receive(self._tools, directory, stream, call.stamp.id)
             case DataCall.ADOPT:
                 await asyncio.to_thread(_adopt, directory)
             case DataCall.CREATE:
                 await self._create(directory)
             case DataCall.MARK_STALE:
-                await asyncio.to_thread(_mark_stale, directory)
+                await asyncio.to_thread(directory.mark_stale, call.stamp, call.successor)
+            case DataCall.ACTIVATE:
+                await asyncio.to_thread(directory.activate, call.stamp)
+                stamp = await asyncio.to_thread(directory.stamps.latest)
+                await stream.send(DataDirectory(stamp=stamp).SerializeToString())
+            case DataCall.RENAME:
+                target = Directory(self._reporter.dirs, call.successor)
+                await self._require_current(directory, call)
+                await asyncio.to_thread(self._require_room, target, 0)
+                self._require_unused(target)
+                await asyncio.to_thread(_rename, directory, target)
             case DataCall.REMOVE:
                 self._require_unused(directory)
                 deletion = self._deletions[call.replica].start(asyncio.to_thread(directory.remove))
@@ -98,6 +108,13 @@ class DataHandler:
         await asyncio.to_thread(self._require_room, directory, 0)
         self._require_unused(directory)
         await asyncio.to_thread(directory.create)
+
+    async def _require_current(self, directory: Directory, call: DataCall) -> None:
+        self._require_unused(directory)
+        if obstacle := await asyncio.to_thread(directory.obstacle, call.stamp):
+            raise FailedPreconditionError(
+                f"{directory.path} {obstacle.text}; {replica_data.advice(directory.replica)}"
+            )
 
     def _require_room(self, directory: Directory, size: int) -> None:
         if directory.has_data():
@@ -114,7 +131,9 @@ class DataHandler:
 
     def _require_unused(self, directory: Directory) -> None:
         for task, status in self._tasks.task_statuses():
-            is_live = status.state <= api.TaskState.RUNNING
+            is_held = status.state <= task.desired_state == api.TaskState.READY
+            is_waiting = is_held or TaskCondition.DATA_WAIT.holds(status)
+            is_live = status.state <= api.TaskState.RUNNING and not is_waiting
             if is_live and replica_data.used_by(task) == directory.replica:
                 raise FailedPreconditionError(
                     f"task {tasks.name(task)} uses {directory.path}: try again when it has stopped"
@@ -127,11 +146,16 @@ async def _measure(tools: Transfer, directory: Directory) -> DataDirectory:
     return DataDirectory(path=str(directory.path), bytes=await tools.measure(directory.path))
 
 
-async def _receive(tools: Transfer, directory: Directory, stream: NodeStream) -> None:
+async def _receive(
+    tools: Transfer, directory: Directory, stream: NodeStream, stamp_id: str
+) -> None:
     try:
         await asyncio.to_thread(directory.mark, directory.partial)
         await tools.receive(directory.path, stream)
+        if stamp_id:  # Until its activation, the copy is older than any other.
+            await asyncio.to_thread(directory.stamps.write, DataStamp(id=stamp_id))
         await asyncio.to_thread(directory.unmark, directory.partial)
+        await asyncio.to_thread(directory.record_state)
     except CommandError as error:
         if await asyncio.to_thread(directory.free_bytes) >= _MIB:
             raise
@@ -147,9 +171,17 @@ def _adopt(directory: Directory) -> None:
         raise FailedPreconditionError(
             f"{directory.path} has no data: restore it there first, or use --empty"
         )
+    directory.stamps.forget()
     directory.unmark(directory.stale)
 
 
-def _mark_stale(directory: Directory) -> None:
-    if directory.has_data():  # An empty one is not listed, so nobody would remove the mark.
-        directory.mark(directory.stale)
+def _rename(directory: Directory, target: Directory) -> None:
+    try:
+        directory.rename(target)
+    except OSError as error:
+        if error.errno not in (errno.EBUSY, errno.EXDEV):
+            raise
+        raise FailedPreconditionError(
+            f"{directory.path} has its own disk: stop its services and mount it for {target.path},"
+            " or keep the old name with data_name"
+        ) from error

@@ -5,6 +5,7 @@ hosts. It is a sum, so that the order of the entries does not matter. The agent 
 script, to keep the work away from its event loop.
 """
 
+import errno
 import hashlib
 import os
 import stat
@@ -13,6 +14,8 @@ import zlib
 from typing import Final
 
 _CHUNK_BYTES: Final = 256 << 10
+_POLYNOMIAL: Final = 0xEDB88320
+_ALL_BITS: Final = 0xFFFFFFFF
 _OPEN_FLAGS: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
 
 
@@ -38,12 +41,46 @@ def _content(parent: int, name: str, path: str, mode: int) -> object:
     try:
         if stat.S_ISDIR(mode):
             return of_directory(descriptor, path)
-        size = crc = 0
-        while chunk := os.read(descriptor, _CHUNK_BYTES):
-            size, crc = size + len(chunk), zlib.crc32(chunk, crc)
-        return size, crc
+        return _of_file(descriptor)
     finally:
         os.close(descriptor)
+
+
+def _of_file(descriptor: int) -> tuple[int, int]:
+    """Return the size and CRC-32. Holes are not read, but count as zeros, as in release 0.5.0."""
+    size, position, crc = os.fstat(descriptor).st_size, 0, 0
+    while position < size:
+        try:
+            start = os.lseek(descriptor, position, os.SEEK_DATA)
+            end = os.lseek(descriptor, start, os.SEEK_HOLE)
+        except OSError as error:
+            if error.errno != errno.ENXIO:
+                raise
+            start = end = size
+        crc, position = _append_zeros(crc, start - position), end
+        for offset in range(start, end, _CHUNK_BYTES):
+            crc = zlib.crc32(os.pread(descriptor, min(_CHUNK_BYTES, end - offset), offset), crc)
+    return size, crc
+
+
+def _append_zeros(crc: int, count: int) -> int:
+    """Extend a CRC in logarithmic time: each zero byte multiplies its register by x**8."""
+    if count <= _CHUNK_BYTES:
+        return zlib.crc32(bytes(count), crc)
+    register, factor = crc ^ _ALL_BITS, 1 << 23  # The highest bit stands for x**0.
+    while count:
+        if count & 1:
+            register = _multiply(register, factor)
+        factor, count = _multiply(factor, factor), count >> 1
+    return register ^ _ALL_BITS
+
+
+def _multiply(left: int, right: int) -> int:
+    product = 0
+    for bit in reversed(range(32)):
+        product ^= right * (left >> bit & 1)
+        right = right >> 1 ^ _POLYNOMIAL * (right & 1)
+    return product
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """Data directories on disk. Every function blocks, and may raise OSError.
 
-An empty file next to a directory marks it as unfit for tasks: SLOT.stale after its replica has
+A file next to a directory marks it as unfit for tasks: SLOT.stale after its replica has
 moved, and SLOT.partial while it is received or deleted. These hold without a manager, and after the
 cluster is restored from an older backup. The directory itself may be a mount point or a link.
 """
@@ -8,16 +8,29 @@ cluster is restored from an older backup. The directory itself may be a mount po
 import contextlib
 import errno
 import os
+import uuid
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-from swarmd.api.runtime import replica_data
+from swarmd.api.protos.data_pb2 import DataCopy, DataStamp
+from swarmd.api.runtime import data_stamps, replica_data
 from swarmd.state.artifact_dirs import ArtifactDirs, make_traversable
 from swarmd.state.state_dir import PRIVATE_DIR, PRIVATE_FILE, fsync_path, replace_file
 from swarmd.system.trees import remove_tree
+from workers.agent.data.stamp_files import StampFiles, delete
 
 _LOST_AND_FOUND: Final = "lost+found"
+_MAX_HOSTNAME_BYTES: Final = 255
+
+
+class Obstacle(NamedTuple):
+    """Why no task may use a directory."""
+
+    text: str
+    """Completes "the data …"."""
+    is_loss: bool = False
+    """Whether the files are gone, so that any that appear may be an incomplete restore."""
 
 
 class Directory:
@@ -29,6 +42,7 @@ class Directory:
         self.path = dirs.data / service / str(slot)
         self.stale = self.path.with_suffix(".stale")
         self.partial = self.path.with_suffix(".partial")
+        self.stamps = StampFiles(self.path.with_suffix(".json"), dirs.data_stamps / replica)
         self._dirs = dirs
         self._mount = dirs.data_mounts / replica
 
@@ -40,23 +54,82 @@ class Directory:
         is_own = self.path.exists() and self.path.stat().st_uid == os.getuid()
         return is_own and not self._has_entries()
 
-    def why_unusable(self) -> str:
-        """Return why no task may use the directory, or ""."""
+    def obstacle(self, expected: DataStamp | None = None) -> Obstacle | None:
+        """Check the directory against its markers, its stamps and the cluster's stamp."""
         if self.partial.exists():
-            return f"{self.path} is being copied or deleted"
+            return Obstacle("is being copied or deleted")
         if self.stale.exists():
-            return (
-                f"{self.path} is stale, because {self.replica} was moved to another node; find the"
-                f" data with `swarmctl data ls`, then run `swarmctl data move --no-copy"
-                f" {self.replica} NODE`"
-            )
+            host = self.stale.read_bytes()[:_MAX_HOSTNAME_BYTES].decode(errors="replace")
+            return Obstacle(f"has moved to {host} and is stale" if host else "is stale")
         if not self._has_entries() and (mount := self._recorded_mount()) and not mount.is_mount():
-            return (
-                f"the data of {self.replica} is on {mount}, which is not mounted: mount it, or to"
-                " start without it, stop the service and run `swarmctl data move --empty"
-                f" {self.replica} NODE`"
-            )
+            return Obstacle(f"needs {mount}, which is not mounted")
+        loss = self._find_loss(expected)
+        return Obstacle(loss, is_loss=True) if loss else None
+
+    def _find_loss(self, expected: DataStamp | None) -> str:
+        remembered, found = self.stamps.remembered(), self.stamps.found() or DataStamp()
+        for stamp in filter(None, (remembered, expected, found if found.id else None)):
+            if not self.path.is_dir():
+                return "is missing"
+            is_replaced = found.generation > max(stamp.generation, 1)  # as by --empty
+            if stamp.filled and not is_replaced and not self._has_entries():
+                return "has been emptied"
+            if text := data_stamps.mismatch(found, stamp):
+                return text
         return ""
+
+    def record_state(self, used_at: int = 0) -> None:
+        """Give an intact directory its first stamp, and record its files and its last use."""
+        with self.stamps.lock:
+            if self.path.is_dir() and not self.obstacle():
+                stamp = self.stamps.found() or DataStamp(id=uuid.uuid4().hex, generation=1)
+                stamp.used_at = max(stamp.used_at, used_at)
+                stamp.filled |= self._has_entries()
+                self.stamps.write(stamp)
+
+    def describe(self) -> DataCopy | None:
+        """Return the entry for the node's report, if there is or was any data."""
+        with self.stamps.lock:
+            stamp, has_data = self.stamps.latest(), self.has_data()
+            if not has_data and (self.partial.exists() or not stamp.id):
+                return None
+            is_missing = not has_data and (stamp.filled or not self.path.is_dir())
+            return DataCopy(stale=self.stale.exists(), stamp=stamp, missing=is_missing)
+
+    def activate(self, stamp: DataStamp) -> None:
+        """Make this the current copy, unless a later generation has already done so."""
+        with self.stamps.lock:
+            if not data_stamps.supersedes(own := self.stamps.latest(), stamp):
+                stamp.used_at, stamp.filled = own.used_at, stamp.filled or own.filled
+                self.stamps.write(stamp)
+                self.unmark(self.stale)
+
+    def mark_stale(self, current: DataStamp, host: str) -> None:
+        """Record that the current copy is elsewhere, unless this one is newer."""
+        with self.stamps.lock:
+            copy = self.describe()  # Nobody would remove the mark of one that is not listed.
+            if copy and not data_stamps.supersedes(copy.stamp, current) and self.path.exists():
+                self.mark(self.stale)
+                with contextlib.suppress(OSError):
+                    self.stale.write_bytes(host.encode())
+
+    def rename(self, target: "Directory") -> None:
+        """Give the directory an unused name. A crash leaves the other name marked as missing."""
+        with self.stamps.lock, target.stamps.lock:
+            self.record_state()
+            make_traversable(target.path.parent)
+            target.unmark(target.stale)
+            target.stamps.write(stamp := self.stamps.latest())
+            if target.stamps.found() != stamp:
+                raise OSError(errno.ENOSPC, "its disk is full or read-only")
+            try:
+                self.path.rename(target.path)
+            except OSError:
+                target.stamps.remove()
+                raise
+            fsync_path(target.path.parent)
+            target.record_mount()
+            self._forget()
 
     def record_mount(self) -> None:
         """Remember a separate disk, so that the replica does not start empty without it."""
@@ -86,6 +159,7 @@ class Directory:
         os.chown(self.path, os.getuid(), os.getgid())
         self.path.chmod(PRIVATE_DIR)
         self.record_mount()
+        self.stamps.remove()
         self.unmark(self.stale)
 
     def mark(self, marker: Path) -> None:
@@ -94,15 +168,17 @@ class Directory:
             fsync_path(marker.parent)
 
     def unmark(self, marker: Path) -> None:
-        if marker.exists():
-            marker.unlink()
-            fsync_path(marker.parent)
+        delete(marker)
 
     def remove(self) -> None:
         with contextlib.suppress(OSError):  # Deleting must also work on a full disk.
             self.mark(self.partial)
         if not remove_tree(self.path.resolve(), of_task=True) and self._has_entries():
             raise OSError(errno.ENOTEMPTY, "some files are left; check for mounts, and try again")
+        self._forget()
+
+    def _forget(self) -> None:
+        self.stamps.remove()
         self.unmark(self.stale)
         self.unmark(self.partial)
         self.record_mount()
@@ -122,9 +198,9 @@ class Directory:
 
 
 def find(dirs: ArtifactDirs) -> Iterator[Directory]:
-    """Yield the node's directories, including empty ones."""
+    """Yield the node's directories, including empty and missing ones."""
+    names = {path.name for path in dirs.data_stamps.glob("*")}
     if dirs.data.is_dir():
         dirs.check_owner()
-        for path in sorted(dirs.data.glob("*/*")):
-            if replica_data.is_name(replica := f"{path.parent.name}.{path.name}"):
-                yield Directory(dirs, replica)
+        names.update(f"{path.parent.name}.{path.stem}" for path in dirs.data.glob("*/*"))
+    return (Directory(dirs, name) for name in sorted(filter(replica_data.is_name, names)))

@@ -22,6 +22,8 @@ class ManagerContact:
         """Whether this agent process has ever received assignments."""
         self.is_rejected = False
         """Whether a manager refused this node because it was removed or is a duplicate."""
+        self.is_removed = False
+        """Whether it was removed. Only a restored cluster can accept it again."""
         self.is_given_up = False
         """Whether no manager is expected soon, because this node's state is unusable."""
 
@@ -39,6 +41,13 @@ class ManagerContact:
         if not self.is_connected:
             self.connected_at = self._clock.monotonic()
         self._outage_start, self.has_connected, self.is_rejected = None, True, False
+        self.is_removed = False
+        self._on_change()
+
+    def reject(self, *, is_removal: bool) -> None:
+        """Record that a manager has refused this node."""
+        self.is_rejected = True
+        self.is_removed |= is_removal
         self._on_change()
 
     def give_up(self) -> None:

@@ -163,9 +163,14 @@ class TaskManager:
         """Prevent the task from starting. If it has already started, it keeps running."""
         self._record.change(replace(self.state, is_frozen=True))
 
+    def interrupt(self) -> None:
+        """Stop a started task and record that the node stopped it, whatever its exit status."""
+        if (state := self.state.shut_down_node()) != self.state:
+            self._record.change(state)
+
     async def stop_for_shutdown(self) -> None:
-        """Stop a frozen task and record that the node stopped it, whatever its exit status."""
-        self._record.change(self.state.shut_down_node())
+        """Interrupt a frozen task, and wait for its exit."""
+        self.interrupt()
         await self._record.wait_until(lambda: not self.state.stop_reason)
 
     def expire_lease(self) -> None:

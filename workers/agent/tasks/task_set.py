@@ -81,8 +81,10 @@ class TaskSet:
         is_alone: bool = False,
         guard: Guard | None = None,
         prober: Prober | None = None,
+        observe: Callable[[api.Task, api.TaskStatus], None] = lambda *_: None,
     ) -> None:
         """Initialize the set. Omit `volumes` or `networks` to disable CSI or overlay networks."""
+        self._observe = observe
         self._networks = networks
         self._artifacts = artifacts
         self._engines = engines
@@ -149,6 +151,7 @@ class TaskSet:
             if self._networks is not None:
                 self._group.create_task(self._networks.run(self.live, self._retry_on_networks))
             while True:
+                self._end_unseen_waits()
                 seconds = None if self.is_shutting_down else self.restarts.reconcile()
                 await wait_event(self._changed.next, self._clock, seconds)
 
@@ -323,6 +326,9 @@ class TaskSet:
         self._db.put(task)
         if manager is not None:
             manager.update(task)
+            if tasks.has_started(task) and TaskCondition.DATA_WAIT.holds(manager.status):
+                manager.start_locally()  # An earlier agent has restarted it.
+                self._unsupervised[task.id] = manager
             self._refresh_routes(task)
         else:
             if conditions.waits_for_node(task.status):
@@ -368,6 +374,7 @@ class TaskSet:
         self._by_slot[task.service_id, task.slot].append(manager)
         self._group.create_task(self._run_manager(manager))
         self._task_added.notify()
+        self._observe(task, manager.status)
         self._refresh_routes(task)
         return manager
 
@@ -398,6 +405,7 @@ class TaskSet:
         self._changed.notify()
 
     def _on_status(self, manager: TaskManager) -> None:
+        self._observe(manager.task, manager.status)
         if manager.has_exited:
             self._unsupervised.pop(manager.task.id, None)
             self.leases.release(manager.task.id)
@@ -413,6 +421,7 @@ class TaskSet:
         """Keep a task from running alongside its predecessor or replacement, or unisolated."""
         while (
             self.restarts.may_have_moved(task)
+            or self.contact.is_removed
             or self._awaits_local_boot_job(task)
             or any(
                 same_replica(task, other.task)
@@ -427,6 +436,12 @@ class TaskSet:
         if (manager := self._managers.get(task.id)) and self.contact.is_connected:
             self._stop_lock_holder(manager)
         await self.leases.acquire(task)
+
+    def _end_unseen_waits(self) -> None:
+        """End the local restarts that wait for their data, which a manager would see as running."""
+        for manager in list(self._unsupervised.values()) if self.contact.is_connected else ():
+            if TaskCondition.DATA_WAIT.holds(manager.status):
+                manager.interrupt()
 
     def _awaits_local_boot_job(self, task: api.Task) -> bool:
         """Return whether a dependency still runs, although a manager considers it finished."""

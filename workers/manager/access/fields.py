@@ -179,8 +179,8 @@ OPTIONS: Final[Mapping[str, Rule]] = {
     **_allowed("log_retention log_retention_size listen prefer_local auto_port"),
     **_allowed("umask exit_codes stop_as_group notify notify_timeout wait_for_children"),
     **_allowed("sandbox hidden_path private_tmp private_devices private_network"),
-    # The directory is named after the service, and the secret must also be one of the service's.
-    **_allowed("data_directory shared_data artifact_secret"),
+    **_allowed("shared_data artifact_secret"),  # the secret must also be one of the service's
+    **dict.fromkeys(("data_directory", "data_name", "data_from"), rules.check_data),
     **_allowed("secret_env secret_env_file"),  # they select among the service's own references
     "artifact_writable": allow,  # the paths are relative, and stay inside the task's release
     # These commands run in the task's sandbox. Sandboxes share a build only within a stack.
@@ -203,7 +203,7 @@ OPTIONS: Final[Mapping[str, Rule]] = {
     "domain_certificate": rules.check_certificate,
     **_allowed("domain_port domain_ca"),  # `ports` checks the target of the resulting port
     # Root reads, exposes or changes the owner of the paths in these.
-    **_admin_only("node_env_file docker_socket data_from"),
+    **_admin_only("node_env_file docker_socket"),
     **_admin_only("runtime_directory runtime_directory_mode state_directory state_directory_mode"),
     **_admin_only("logs_directory logs_directory_mode cache_directory cache_directory_mode"),
 }

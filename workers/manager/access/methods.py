@@ -97,10 +97,10 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
         "UpdateVolume": _ADMIN_CHANGE,
     },
     "Data": {
-        "GetDataMove": _ADMIN,
-        "ListData": Rule(cluster_wide(_VIEWER)),
-        "MoveData": _ADMIN_CHANGE,
-        "RemoveData": _ADMIN_CHANGE,
+        "GetDataMove": Rule(requests.owns_data),
+        "ListData": _FILTERED,
+        "MoveData": _change(requests.move_data),
+        "RemoveData": _change(requests.owns_data),
         "ReportData": _ADMIN,
     },
     "Deployments": {

@@ -16,16 +16,17 @@ from swarmd.api import grants
 from swarmd.api.lifecycle import switching
 from swarmd.api.networking import domains
 from swarmd.api.protos.access_pb2 import Grant
+from swarmd.api.protos.data_pb2 import DataMove, ReplicaData
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.protos.stats_pb2 import StatsRequest
 from swarmd.api.releases import payload_versions
-from swarmd.api.runtime import exec_requests
+from swarmd.api.runtime import exec_requests, replica_data
 from swarmd.errors import NotFoundError, OutOfSequenceError
 from swarmd.rpc import task_stats
 from swarmd.rpc.node_calls import decode
 from swarmd.store import ReadTx, by
-from workers.manager.access import operations, replicas, specs, targets
+from workers.manager.access import operations, replicas, rules, specs, targets
 from workers.manager.access.permissions import (
     Permissions,
     RefusedError,
@@ -34,8 +35,9 @@ from workers.manager.access.permissions import (
     check_each,
     stack_of,
 )
-from workers.manager.access.scope import is_shared
+from workers.manager.access.scope import Scope, is_shared
 from workers.manager.history import service_history, stack_history
+from workers.manager.placement import data_records
 
 _SPEC_CHECKS: Final[dict[type, Callable[[ReadTx, Permissions, Any, Any], None]]] = {
     api.SecretSpec: specs.check_secret,
@@ -260,6 +262,30 @@ def cancel_deployment(request: Request) -> None:
         raise NotFoundError("deployment", request.message.id)
     for stack in sorted(targets.deployment_stacks(request.tx, deployment)):
         request.require(Grant.OPERATOR, stack)
+
+
+def owns_data(request: Request) -> None:
+    """Require the deployer role for the stack of a directory that no privileged service has."""
+    name = request.message.replica
+    stack = data_records.stack_of(request.tx.data.get(name) or ReplicaData(id=name))
+    request.require(Grant.DEPLOYER, stack)
+    scope = Scope(request.tx, request.permissions, stack, request.action)
+    specs.check_data_users(scope, [name.partition(".")[0]])
+
+
+def move_data(request: Request) -> None:
+    """Allow only a rename, to a name that one of the deployer's stacks could use."""
+    if request.message.mode != DataMove.RENAME:
+        request.require(Grant.ADMIN, "")
+    owns_data(request)
+    name = replica_data.split(request.message.new_name)[0]
+    prefixes = (name[:end] for end, character in enumerate(name) if character == "_")
+    stack = max((p for p in prefixes if request.permissions.has(Grant.DEPLOYER, p)), default="")
+    request.require(Grant.DEPLOYER, stack)
+    scope = Scope(request.tx, request.permissions, stack, request.action)
+    scope.require_name("this name", name)
+    rules.check_data_owner(scope, name)
+    specs.check_data_users(scope, [name])
 
 
 def subscribe_logs(request: Request) -> None:

@@ -15,6 +15,7 @@ from swarmd import api
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.alerts_pb2 import Alert, AlertTarget
 from swarmd.api.protos.condition_pb2 import Warning as ClusterWarning
+from swarmd.api.protos.data_pb2 import DataDirectory
 from swarmd.api.protos.deployments_pb2 import Deployment, GetDeploymentResponse
 from swarmd.api.protos.explain_pb2 import Placement
 from swarmd.api.protos.governor_pb2 import Breaker
@@ -182,6 +183,9 @@ class Filter:
             entry.why = entry.why.partition(": ")[0]
         return self.service_report(entry)
 
+    def data_directory(self, directory: DataDirectory) -> bool:
+        return self._can_view(directory.stack)
+
     def breaker(self, breaker: Breaker) -> bool:
         return self._about_service(breaker, breaker.id)
 
@@ -235,6 +239,7 @@ _HANDLERS: Final[dict[Any, Callable[[Filter, Any], bool]]] = {
     Alert: Filter.service_report,
     Breaker: Filter.breaker,
     ClusterWarning: Filter.cluster_wide,
+    DataDirectory: Filter.data_directory,
     Deployment: Filter.deployment,
     DomainStatus: Filter.service_report,
     GetDeploymentResponse.Progress: Filter.progress,

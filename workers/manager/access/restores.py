@@ -30,7 +30,9 @@ def check(
     own.grants = list(filter(None, map(tx.grants.get, origin.grant_ids)))
     scope = Scope(tx, _as_deployer(tx, own, stack), stack, action, spec, spec, is_running=True)
     volumes = specs.mount_sources(spec) - specs.mount_sources(kept)
+    data = set(rules.data_names(tx, spec)).difference(rules.data_names(tx, kept))
     check_all(
+        partial(specs.check_data_users, scope, data),
         partial(privileges.check_none_added, scope, current),
         partial(limits.check, scope, current),
         partial(ports.check_ports, replace(scope, stored=kept), spec.endpoint.ports),

@@ -12,13 +12,14 @@ from swarmd.api import labels, networks
 from swarmd.api.networking import domain_names
 from swarmd.api.networking.sockets import UnixAddress
 from swarmd.api.releases.payload_versions import base_name
-from swarmd.api.runtime import images, log_drivers
+from swarmd.api.runtime import images, log_drivers, replica_data
 from swarmd.api.settings import options
-from swarmd.store import by
+from swarmd.store import ReadTx, by
 from workers.manager.access import paths, ports
 from workers.manager.access.permissions import check_all, check_each, raise_all, stack_of
 from workers.manager.access.scope import Scope
 from workers.manager.access.supplies import has_digest
+from workers.manager.placement import data_records
 
 _PRIVATE_MOUNT_POINTS: Final = ("/tmp", "/var/tmp", "/dev/shm")  # noqa: S108 - mount points
 _ULIMITS: Final = ("as", "core", "cpu", "data", "fsize", "nofile", "nproc", "stack")
@@ -100,6 +101,29 @@ def _check_volume(scope: Scope, name: str) -> None:
         f"volume {name}",
         lambda spec: any(mount.source == name for mount in spec.task.container.mounts),
     )
+
+
+def check_data(scope: Scope, _text: str) -> None:
+    """Allow only the data directories of the deployer's own stacks."""
+    for name in data_names(scope.tx, scope.service):
+        if name != scope.service.annotations.name:  # `specs` checks the name of a new service
+            scope.require_name(f"the data {name}", name)
+        check_data_owner(scope, name)
+
+
+def check_data_owner(scope: Scope, name: str) -> None:
+    scope.require_unclaimed(f"the data {name}", lambda spec: replica_data.base_name(spec) == name)
+    for record in scope.tx.data.find():
+        is_claimed = record.HasField("stack") and record.id.startswith(f"{name}.")
+        if is_claimed and not scope.can_deploy(record.stack):
+            raise scope.refuse(f"the data {name}", "the deployer role for the stack that owns it")
+
+
+def data_names(tx: ReadTx, spec: api.ServiceSpec) -> list[str]:
+    """Return the names of the directories that the spec has or follows, without their slots."""
+    followed = options.of_service(spec).data_from
+    names = replica_data.base_name(spec), followed, followed and data_records.resolve(tx, followed)
+    return sorted({name.partition(".")[0] for name in names if name})
 
 
 def check_volume_driver(scope: Scope, driver: api.Driver) -> None:

@@ -1,5 +1,6 @@
 """Check what a user who is not an admin deploys or runs. Each function raises RefusedError."""
 
+from collections.abc import Collection
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
@@ -9,6 +10,7 @@ from swarmd.api import labels
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.releases import artifact_sources, canaries, payload_versions
+from swarmd.api.runtime import replica_data
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, by
 from workers.manager.access import fields, limits, rules
@@ -45,6 +47,7 @@ def check_service(
         partial(limits.check, scope),
         *(partial(_check_existing, tx, permissions, "change", item) for item in running),
         partial(check_volume_users, scope, mount_sources(spec)),
+        partial(check_data_users, scope, rules.data_names(tx, spec)),
     )
 
 
@@ -82,6 +85,7 @@ def check_exec(tx: ReadTx, permissions: Permissions, task: api.Task, request: Ex
     spec = api.ServiceSpec(annotations=task.service_annotations, task=task.spec)
     scope = _check_existing(tx, permissions, "run a command in", spec)
     limits.check(scope)
+    check_data_users(scope, rules.data_names(tx, spec))
     fields.check(replace(scope, is_running=False), request)
 
 
@@ -127,6 +131,16 @@ def check_volume_users(scope: Scope, volumes: set[str]) -> None:
                     raise scope.refuse(f"volume {volume}, which a privileged service uses")
 
     check_each(sorted(volumes), check)
+
+
+def check_data_users(scope: Scope, names: Collection[str]) -> None:
+    """Refuse a data directory that another, privileged service has."""
+    for service in scope.tx.services.find() if names else ():
+        for spec in running_specs(service):
+            name = replica_data.base_name(spec)
+            is_user = name in names and spec.annotations.name != scope.service.annotations.name
+            if is_user and not is_deployable(scope.tx, scope.permissions, spec):
+                raise scope.refuse(f"the data {name}, which a privileged service uses")
 
 
 def check_certificate_users(tx: ReadTx, permissions: Permissions, base: str) -> None:

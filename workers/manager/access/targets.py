@@ -25,7 +25,9 @@ from workers.manager.access.permissions import stack_of
 _KINDS: Final = ("service", "task", "secret", "config", "network", "volume")
 _TABLE_BY_FIELD: Final = {
     **{f"{kind}_id": f"{kind}s" for kind in _KINDS},
-    **dict.fromkeys(("service_ids", "removed_service_ids", "services"), "services"),
+    **dict.fromkeys(
+        ("service_ids", "removed_service_ids", "omitted_service_ids", "services"), "services"
+    ),
     "task_ids": "tasks",
 }
 _VERBS: Final = {
@@ -94,6 +96,7 @@ def describe(tx: ReadTx, method: MethodDescriptor, request: Any) -> str:
         names += request.stacks
     elif isinstance(request, MoveDataRequest):
         verb = f"move the data of {request.replica[:_MAX_NAME_LENGTH]} to"
+        names = [request.new_name] if request.new_name else []
     elif isinstance(request, RemoveDataRequest):
         verb, names = f"delete the data of {request.replica[:_MAX_NAME_LENGTH]} on", [request.node]
     if node := tx.nodes.get(getattr(request, "node_id", "")):

@@ -15,6 +15,7 @@ from workers.manager.control import domain_checks, service_writes
 from workers.manager.control.service_checks import check_service_spec
 from workers.manager.history.stack_history import stack_of
 from workers.manager.placement import local_data
+from workers.manager.placement.data_changes import DataChanges
 from workers.manager.placement.dirty import is_dirty
 
 
@@ -27,8 +28,10 @@ async def find_outdated_tasks(
 ) -> GetPreviewResponse:
     """Return the tasks that the changes would replace, and the data that would stay behind."""
     outdated: dict[str, str] = {}
+    directories: list[str] = []
 
     def try_changes(tx: WriteTx) -> NoReturn:
+        directories.extend(_check_data(tx, request, note.origin))
         for service_id in request.removed_service_ids:
             tx.services.delete(service_id)
         for spec in request.specs:
@@ -42,7 +45,19 @@ async def find_outdated_tasks(
         await store.update(try_changes)
     except _Abandon:
         notices = {task_id: notice for task_id, notice in outdated.items() if notice}
-        return GetPreviewResponse(outdated_task_ids=list(outdated), data_notices=notices)
+        return GetPreviewResponse(
+            outdated_task_ids=list(outdated), data_notices=notices, directory_notices=directories
+        )
+
+
+def _check_data(tx: WriteTx, request: GetPreviewRequest, origin: api.Service.Origin) -> list[str]:
+    dropped = map(tx.services.get, (*request.removed_service_ids, *request.omitted_service_ids))
+    existing = list(filter(None, dropped))
+    for spec in request.specs:
+        existing += tx.services.find(by.name(spec.annotations.name))
+    data = DataChanges(tx, request.specs, existing, is_pruned=not request.omitted_service_ids)
+    data.check(origin, allows_empty=request.empty_data)
+    return data.notices()
 
 
 def _try_spec(

@@ -29,7 +29,7 @@ from workers.manager.history import (
     service_history,
     stack_history,
 )
-from workers.manager.placement import affinity, data_homes, fit
+from workers.manager.placement import affinity, data_records, fit
 
 
 def find_problem(tx: ReadTx, revision: Revision | None) -> str:
@@ -207,7 +207,7 @@ def _restore_pins(tx: WriteTx, service: api.Service, pins: Mapping[int, str]) ->
     replicas = stopping.started(service.spec).replicated.replicas
     for slot, node_id in sorted(pins.items()) if affinity.remembers_nodes(service) else ():
         replica = f"{service.spec.annotations.name}.{slot}"
-        if data_homes.has_directories(service) and tx.data.get(replica) is not None:
+        if data_records.has_directories(service) and tx.data.get(replica) is not None:
             continue  # The data may have moved since, and its record decides.
         if tx.nodes.get(node_id) is not None:
             tx.pins.create(affinity.new_pin(service.id, slot, node_id))

@@ -12,7 +12,7 @@ from swarmd.api.lifecycle import moves, stopping
 from swarmd.api.networking import domains
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StartCanaryRequest
 from swarmd.api.releases import canaries, revisions, rollbacks
-from swarmd.api.runtime import confinement
+from swarmd.api.runtime import confinement, replica_data
 from swarmd.api.settings import options
 from swarmd.errors import (
     AlreadyExistsError,
@@ -79,6 +79,7 @@ def new_note(
 def new_service(spec: api.ServiceSpec, now: float, rng: Random) -> api.Service:
     """Complete a spec, check its form, and build a service from it."""
     domains.mark(spec)
+    replica_data.mark(spec)
     check_service_spec(spec)
     service = api.Service(id=ids.new_id(rng), spec=spec, spec_version=api.Version())
     confinement.mark(service.spec)
@@ -207,6 +208,7 @@ def _begin_update(
     old = get_service(tx, service_id)
     confinement.mark(spec, old.spec)
     domains.mark(spec)
+    replica_data.mark(spec)
     change = spec_checks.Change(tx, spec, old, note.origin, times.seconds(note.time))
     spec_checks.check(change, is_rollback=is_rollback)
     return old, tx.services.copy(service_id)

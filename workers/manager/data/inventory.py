@@ -2,42 +2,65 @@
 
 from random import Random
 
+from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.data_pb2 import DataCopy, DataDirectory, ReplicaData, ReportDataRequest
-from swarmd.api.runtime import replica_data
+from swarmd.api.runtime import data_stamps, replica_data
 from swarmd.clock import Clock
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.data import replicas
-from workers.manager.placement import affinity, data_homes
+from workers.manager.placement import affinity, data_homes, data_records
 
 
 def apply_report(
     tx: WriteTx, replica: str, *, node_id: str, report: ReportDataRequest, clock: Clock, rng: Random
 ) -> None:
     """Update one record from a node's complete list of directories."""
-    record, copy = data_homes.edit(tx, replica), data_homes.copy_on(tx, node_id)
-    if replica not in report.directories:
-        _drop(record, {node_id})
-        if not record.copies and data_homes.find_service(tx, replica) is None:
-            _clear_home(record, node_id)  # The operator has deleted the directory by hand.
+    record, copy = data_records.edit(tx, replica), data_records.copy_on(tx, node_id)
+    if replica in report.copies:
+        details = report.copies[replica]
+        copy.MergeFrom(DataCopy(stale=details.stale, stamp=details.stamp, missing=details.missing))
+        _add(tx, record, copy, clock, rng, is_first=report.is_first)
+    elif replica in report.directories:  # The node is older than 0.6.0.
+        copy.stale, copy.stamp.filled = report.directories[replica], True
+        _add(tx, record, copy, clock, rng, is_first=report.is_first)
     else:
-        copy.stale = report.directories[replica]
-        if not record.home.node_id and (pin := affinity.pin_of(tx, replica)):
-            record.home.CopyFrom(data_homes.copy_on(tx, pin.node_id))
-        known = (*copies(record), *_superseded_by_move(record))
-        former = {other.node_id for other in known if _is_former(tx, other, copy)}
-        if report.is_first and _succeeds_home(tx, record, copy):
-            replicas.switch(tx, record, node_id, clock, rng)
-        elif former.intersection(record.superseded) and node_id != record.home.node_id:
-            record.superseded[:] = sorted({*record.superseded, node_id})
-        _drop(record, former | {node_id})
-        record.copies.append(copy)
-        record.copies.sort(key=lambda entry: entry.node_id)
-        if record.home.node_id == node_id:
-            record.home.hostname = copy.hostname
-    data_homes.save(tx, record)
+        _drop(record, {node_id})
+    data_records.save(tx, record)
+    if data_records.has_newer_copy(record):
+        replicas.evict(tx, record, "", clock, rng)
+
+
+def _add(
+    tx: WriteTx, record: ReplicaData, copy: DataCopy, clock: Clock, rng: Random, *, is_first: bool
+) -> None:
+    node_id, home = copy.node_id, record.home
+    if not home.node_id and (pin := affinity.pin_of(tx, record.id)):
+        data_homes.set_home(tx, record, pin.node_id)
+    known = (*copies(record), *_superseded_by_move(record))
+    former = {other.node_id for other in known if _is_former(tx, other, copy)}
+    is_old = former.intersection(record.superseded) or (
+        not copy.stale and data_stamps.supersedes(home.stamp, copy.stamp)
+    )
+    if is_first and _succeeds_home(tx, record, copy):
+        replicas.switch(tx, record, node_id, clock, rng)
+    elif is_old and node_id != home.node_id:
+        record.superseded[:] = sorted({*record.superseded, node_id})
+    _drop(record, former | {node_id})
+    record.copies.append(copy)
+    record.copies.sort(key=lambda entry: entry.node_id)
+    if home.node_id == node_id:
+        home.hostname, home.tentative = copy.hostname, False
+        if not data_stamps.mismatch(copy.stamp, home.stamp):
+            home.stamp.CopyFrom(copy.stamp)
+
+
+def confirm_report(tx: WriteTx, node_id: str) -> None:
+    """Record that the node's report after a restore has been stored."""
+    node = tx.nodes.copy(node_id)
+    node.unreported_since = 0
+    tx.nodes.update(node)
 
 
 def _superseded_by_move(record: ReplicaData) -> list[DataCopy]:
@@ -62,7 +85,14 @@ def _succeeds_home(tx: ReadTx, record: ReplicaData, copy: DataCopy) -> bool:
     A copy that was already known may be older, so only the operator may choose it.
     """
     home = record.home
-    if copy.stale or home.node_id in ("", copy.node_id):
+    if copy.stale or copy.missing or home.node_id in ("", copy.node_id):
+        return False
+    # Files that were restored without their stamp have just got a new one.
+    is_restored = copy.stamp.id != home.stamp.id and copy.stamp.generation <= 1
+    is_restored &= not copy.stamp.used_at and copy.stamp.filled
+    if data_stamps.mismatch(copy.stamp, home.stamp) and not is_restored:
+        return False
+    if record.activation.id and not _is_former(tx, home, copy):
         return False
     is_known = copy.node_id in record.superseded or any(
         other.node_id == copy.node_id or other.hostname == copy.hostname
@@ -81,6 +111,7 @@ def _clear_home(record: ReplicaData, node_id: str) -> None:
     if record.home.node_id in ("", node_id) and record.move.state not in replica_data.ACTIVE:
         record.ClearField("home")
         record.ClearField("move")
+        record.ClearField("activation")
 
 
 def copies(record: ReplicaData) -> list[DataCopy]:
@@ -89,31 +120,46 @@ def copies(record: ReplicaData) -> list[DataCopy]:
     return list(by_node.values())
 
 
+def listed_copies(tx: ReadTx, record: ReplicaData) -> list[DataCopy]:
+    """Omit the home of renamed data, which only keeps the old name from starting empty."""
+    return list(record.copies) if data_records.new_name(tx, record) else copies(record)
+
+
 def describe(tx: ReadTx, record: ReplicaData, copy: DataCopy) -> DataDirectory:
     return DataDirectory(
         replica=record.id,
         node_id=copy.node_id,
         hostname=copy.hostname,
         state=_state(tx, record, copy),
+        stamp=copy.stamp,
+        stack=data_records.stack_of(record),
+        error="missing" if copy.missing else "",
+        in_use=nodes.is_ready(tx.nodes.get(copy.node_id))
+        and any(map(tasks.is_running, data_records.users(tx, record.id, copy.node_id))),
     )
 
 
 def _state(tx: ReadTx, record: ReplicaData, copy: DataCopy) -> str:
-    service = data_homes.find_service(tx, record.id)
-    if copy.stale or copy.node_id in record.superseded:
+    if data_records.is_stale(record, copy):
         return "stale"
     if record.move.state in replica_data.ACTIVE and copy.node_id == record.home.node_id:
         return "moving"
-    if service is None or not data_homes.has_directories(service):
+    owners = [
+        item for item in data_records.services_of(tx, record.id) if _uses(tx, item, record.id)
+    ]
+    if any(map(services.is_per_node, owners)):
+        return "current" if tx.nodes.get(copy.node_id) else "orphaned"
+    if not owners:
         return "orphaned"
-    slot = replica_data.split(record.id)[1]
-    if services.is_per_node(service):
-        return "orphaned" if slot or tx.nodes.get(copy.node_id) is None else "current"
-    count = stopping.started(service.spec).replicated.replicas
-    is_scaled_down = services.is_replicated(service) and not 0 < slot <= count
-    if is_scaled_down and not any(map(tasks.is_wanted, data_homes.tasks_of(tx, record.id))):
-        return "orphaned"
-    return "current" if copy.node_id == record.home.node_id else "unused"
+    if copy.node_id == record.home.node_id:
+        return "current"
+    return "newest" if data_stamps.supersedes(copy.stamp, record.home.stamp) else "unused"
+
+
+def _uses(tx: ReadTx, service: api.Service, replica: str) -> bool:
+    """Return False if the directory belongs to a replica that was scaled away."""
+    is_declared = replica in replica_data.directories_of(service.spec)
+    return is_declared or any(map(tasks.is_wanted, data_records.tasks_of(tx, replica)))
 
 
 def find_removable(tx: ReadTx, replica: str, node: str) -> DataCopy:
@@ -132,11 +178,11 @@ def find_removable(tx: ReadTx, replica: str, node: str) -> DataCopy:
     (copy,) = matches
     is_wanted = any(
         tasks.is_wanted_job(task) and task.node_id in ("", copy.node_id)
-        for task in data_homes.tasks_of(tx, replica)
+        for task in data_records.tasks_of(tx, replica)
         if not (tasks.belongs_to_job(task) and tasks.is_terminal(task))
     )
     if is_wanted and _state(tx, record, copy) == "current":
-        service = replica_data.split(replica)[0]
+        service = " ".join(s.spec.annotations.name for s in data_records.services_of(tx, replica))
         raise FailedPreconditionError(
             f"{replica} uses its data on {copy.hostname}: run `swarmctl service stop {service}`"
             " first"
@@ -146,13 +192,17 @@ def find_removable(tx: ReadTx, replica: str, node: str) -> DataCopy:
 
 def forget(tx: WriteTx, replica: str, node_id: str) -> None:
     """Remove a deleted directory from its record, and release the replica if it was its home."""
-    record = data_homes.edit(tx, replica)
-    if record.home.node_id == node_id and replicas.users(tx, replica, node_id):
+    record = data_records.edit(tx, replica)
+    if record.home.node_id == node_id and data_records.users(tx, replica, node_id):
         return  # It was deployed during the deletion, and has a new directory there.
+    is_last = all(copy.node_id == node_id for copy in data_records.candidates(record))
+    for former in tx.data.find() if is_last else ():
+        if data_records.new_name(tx, former) == replica:
+            forget(tx, former.id, former.home.node_id)
     _drop(record, {node_id})
     _clear_home(record, node_id)
     if node_id in record.superseded:
         record.superseded.remove(node_id)
     if (pin := affinity.pin_of(tx, replica)) and pin.node_id == node_id:
         tx.pins.delete(pin.id)
-    data_homes.save(tx, record)
+    data_records.save(tx, record)

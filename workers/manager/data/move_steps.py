@@ -5,8 +5,12 @@
 | CHECKING | Runs on the source | Nothing has changed |
 | STOPPING, COPYING | Is not assigned to any node | It starts on the source |
 | STARTING | Belongs to the target | It returns to the source, unless it may have run |
+
+The source is marked as stale before the switch, so that no backup of the cluster can revive it.
+Whichever node is the home afterwards gets a new generation: the record's `activation`.
 """
 
+from collections import defaultdict
 from random import Random
 from typing import Final
 
@@ -16,13 +20,13 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import moves
 from swarmd.api.protos.data_pb2 import DataMove, MoveDataRequest, ReplicaData
 from swarmd.api.runtime import replica_data
-from swarmd.api.settings import kinds
+from swarmd.api.settings import kinds, options
 from swarmd.clock import Clock
 from swarmd.errors import FailedPreconditionError, NotFoundError
-from swarmd.store import ReadTx, WriteTx
+from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.data import replicas
 from workers.manager.orchestrators import exited_slots
-from workers.manager.placement import affinity, data_homes, fit
+from workers.manager.placement import affinity, data_homes, data_records, fit
 
 _IDLE: Final = (api.TaskState.NEW, api.TaskState.PENDING, api.TaskState.READY)
 
@@ -30,15 +34,21 @@ _IDLE: Final = (api.TaskState.NEW, api.TaskState.PENDING, api.TaskState.READY)
 def begin(tx: WriteTx, request: MoveDataRequest, clock: Clock, rng: Random) -> DataMove:
     """Store a new move, or return or cancel the active one."""
     tx.check_readable(replica_data.KIND)
-    record = data_homes.edit(tx, request.replica)
+    record = data_records.edit(tx, request.replica)
+    if request.mode == DataMove.RENAME:
+        return _begin_rename(tx, record, request.new_name, rng)
     if (target := tx.nodes.get(request.node_id)) is None:
         raise NotFoundError("node", request.node_id)
     if (active := _join_or_cancel(tx, record, request)) is not None:
         return active
-    service = _require_replica(tx, record)
-    _check_target(service, target)
-    move = DataMove(id=ids.new_id(rng), mode=request.mode, target=data_homes.copy_on(tx, target.id))
-    if service is not None and not data_homes.has_directories(service):
+    owners = _require_replica(tx, record)
+    _check_target(owners, target)
+    if request.mode == DataMove.NO_COPY and not request.allow_stale:
+        _refuse_stale(record, target.id)
+    move = DataMove(
+        id=ids.new_id(rng), mode=request.mode, target=data_records.copy_on(tx, target.id)
+    )
+    if not all(map(data_records.has_directories, owners)):
         if request.mode == DataMove.COPY:
             raise FailedPreconditionError(
                 f"{record.id} has no data directory, and its other files cannot be copied: stop it,"
@@ -49,14 +59,70 @@ def begin(tx: WriteTx, request: MoveDataRequest, clock: Clock, rng: Random) -> D
         return move
     move.source.CopyFrom(record.home)
     if request.mode == DataMove.COPY:
-        move.source.CopyFrom(data_homes.copy_on(tx, _require_source(tx, record)))
+        move.source.CopyFrom(data_records.copy_on(tx, _require_source(tx, record)))
         if move.source.node_id == target.id:
             move.state = DataMove.SUCCEEDED
             return move
+        if record.home.node_id != move.source.node_id:
+            data_homes.set_home(tx, record, move.source.node_id)
     move.state = DataMove.CHECKING
     record.move.CopyFrom(move)
-    data_homes.save(tx, record)
+    data_records.save(tx, record)
     return move
+
+
+def _refuse_stale(record: ReplicaData, node_id: str) -> None:
+    for copy in record.copies:
+        if copy.node_id == node_id and data_records.is_stale(record, copy):
+            raise FailedPreconditionError(
+                f"the copy of {record.id} on {copy.hostname} is stale, so it lacks the latest"
+                " changes: compare the copies with `swarmctl data ls`, or add --allow-stale"
+            )
+
+
+def _begin_rename(tx: WriteTx, record: ReplicaData, new_name: str, rng: Random) -> DataMove:
+    tx.check_readable(replica_data.FEATURE)
+    if tx.data.get(record.id) is None:
+        raise NotFoundError("data directory", record.id)
+    if record.move.state in replica_data.ACTIVE:
+        if record.move.new_name == new_name:
+            return record.move
+        raise FailedPreconditionError(f"{record.id} is being moved: try again afterwards")
+    if data_records.new_name(tx, record) == new_name:
+        return DataMove(state=DataMove.SUCCEEDED)
+    other = tx.data.get(new_name) or ReplicaData()
+    for copy in data_records.candidates(other):
+        if not copy.missing:
+            raise FailedPreconditionError(
+                f"{new_name} already has a directory: stop its services, and delete it with"
+                f" `swarmctl data rm {new_name} {copy.hostname}`"
+            )
+    source = data_records.copy_on(tx, _require_source(tx, record))
+    _require_support(tx.nodes.copy(source.node_id), replica_data.FEATURE)
+    if not record.home.node_id:
+        data_homes.set_home(tx, record, source.node_id)
+    move = DataMove(
+        id=ids.new_id(rng),
+        mode=DataMove.RENAME,
+        state=DataMove.CHECKING,
+        source=source,
+        target=source,
+        new_name=new_name,
+    )
+    record.move.CopyFrom(move)
+    data_records.save(tx, record)
+    return move
+
+
+def finish_rename(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
+    """Hand the home to the new name. The old one keeps its stamp, and so never starts empty."""
+    record.move.state, node_id = DataMove.SUCCEEDED, record.home.node_id
+    other = data_records.edit(tx, record.move.new_name)
+    replicas.switch(tx, other, node_id, clock, rng)
+    other.home.stamp.CopyFrom(record.home.stamp)
+    if other.id.startswith(f"{record.stack}_"):
+        other.stack = record.stack
+    data_records.save(tx, other)
 
 
 def _join_or_cancel(tx: WriteTx, record: ReplicaData, request: MoveDataRequest) -> DataMove | None:
@@ -72,46 +138,55 @@ def _join_or_cancel(tx: WriteTx, record: ReplicaData, request: MoveDataRequest) 
             f" `swarmctl data move {record.id} {move.source.hostname}`"
         )
     move.state = DataMove.CANCELLED
-    data_homes.save(tx, record)
+    data_records.save(tx, record)
     return move
 
 
-def _require_replica(tx: ReadTx, record: ReplicaData) -> api.Service | None:
-    """Return the replica's service, or None if its data is orphaned."""
-    service = data_homes.find_service(tx, record.id)
-    if services.is_per_node(service):
-        raise FailedPreconditionError(f"{record.id} is global, so it has data on each node")
-    if service is not None and not affinity.has_pins(service):
-        raise FailedPreconditionError(
-            f"{record.id} is not pinned to a node: run `swarmctl service update --pin"
-            f" {service.spec.annotations.name}` first"
-        )
-    is_known = tx.data.get(record.id) or affinity.pin_of(tx, record.id)
-    if not is_known and not data_homes.tasks_of(tx, record.id):
+def _require_replica(tx: ReadTx, record: ReplicaData) -> list[api.Service]:
+    """Return the services that move with the replica, which are none if its data is orphaned."""
+    owners, is_known = data_records.services_of(tx, record.id), tx.data.get(record.id) is not None
+    if not (owners or is_known) and (name := data_records.resolve(tx, record.id)) != record.id:
+        raise FailedPreconditionError(f"{record.id} shares the directory {name}: move that instead")
+    service = data_records.find_service(tx, record.id)
+    if not owners and service is not None and not data_records.has_directories(service):
+        owners = [service]
+    for service in owners:
+        if services.is_per_node(service):
+            raise FailedPreconditionError(f"{record.id} is global, so it has data on each node")
+        if not affinity.has_pins(service):
+            raise FailedPreconditionError(
+                f"{record.id} is not pinned to a node: run `swarmctl service update --pin"
+                f" {service.spec.annotations.name}` first"
+            )
+        is_known |= record.id in replica_data.directories_of(service.spec)
+    if not (is_known or affinity.pin_of(tx, record.id) or data_records.own_tasks(tx, record.id)):
         raise NotFoundError("replica", record.id)
-    return service
+    return owners
 
 
-def _check_target(service: api.Service | None, node: api.Node) -> None:
+def _check_target(owners: list[api.Service], node: api.Node) -> None:
     name = node.description.hostname or node.id
     if not nodes.can_take_tasks(node):
         raise FailedPreconditionError(
             f"{name} cannot run tasks ({nodes.why_unavailable(node)}): choose an available node"
         )
-    if service is not None and not fit.satisfies(service.spec.task, node):
-        raise FailedPreconditionError(
-            f"{name} does not meet the constraints or platform of {service.spec.annotations.name}:"
-            " label the node, or remove the constraint first; the replica stays with its data"
-        )
-    if service is None or data_homes.has_directories(service):
+    for spec in (service.spec for service in owners):
+        if not fit.satisfies(spec.task, node):
+            raise FailedPreconditionError(
+                f"{name} does not meet the constraints or platform of {spec.annotations.name}:"
+                " label the node, or remove the constraint first; the replica stays with its data"
+            )
+        if options.of_service(spec).data_name:
+            _require_support(node, replica_data.FEATURE)
+    if all(map(data_records.has_directories, owners)):
         _require_support(node)
 
 
-def _require_support(node: api.Node) -> None:
-    if not kinds.reads(node, replica_data.KIND):
+def _require_support(node: api.Node, feature: str = replica_data.KIND) -> None:
+    if not kinds.reads(node, feature):
         raise FailedPreconditionError(
             f"{node.description.hostname or node.id} cannot move data: upgrade it to swarmd"
-            f" {kinds.SINCE[replica_data.KIND]}"
+            f" {kinds.SINCE[feature]}"
         )
 
 
@@ -123,7 +198,7 @@ def _require_source(tx: ReadTx, record: ReplicaData) -> str:
     if node is None or not nodes.is_ready(node):
         problem = f"the node with the data of {record.id} is not available"
         problem = problem if node_id else f"{record.id} has no data yet"
-        raise FailedPreconditionError(f"{problem}; {data_homes.advice(record.id)}")
+        raise FailedPreconditionError(f"{problem}; {data_homes.remedy(record)}")
     _require_support(node)
     return node_id
 
@@ -131,18 +206,21 @@ def _require_source(tx: ReadTx, record: ReplicaData) -> str:
 def stop(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
     """Stop the replica, and keep new tasks from using its directory."""
     _require_no_jobs(tx, record)
-    replicas.evict(tx, record.id, "", clock, rng)
+    replicas.evict(tx, record, "", clock, rng)
     record.move.state = DataMove.STOPPING
     # If the move fails, the target may still have a complete copy, which becomes outdated.
-    record.superseded[:] = sorted({*record.superseded, record.move.target.node_id})
+    record.superseded[:] = sorted(
+        {*record.superseded, record.move.target.node_id} - {record.home.node_id}
+    )
 
 
 def _require_no_jobs(tx: ReadTx, record: ReplicaData) -> None:
     source_id = record.move.source.node_id
     if not nodes.is_ready(tx.nodes.get(source_id)):
         return
-    for task in replicas.users(tx, record.id, source_id):
-        if tasks.belongs_to_job(task) or not tasks.belongs_to_service(task):
+    for task in data_records.users(tx, record.id, source_id):
+        is_job = tasks.belongs_to_job(task) or not tasks.belongs_to_service(task)
+        if is_job and not replicas.is_idle(task):
             raise FailedPreconditionError(
                 f"task {tasks.name(task)} uses the data: try again when it has finished"
             )
@@ -152,19 +230,46 @@ def has_stopped(tx: ReadTx, record: ReplicaData) -> bool:
     source = record.move.source
     if not nodes.is_ready(tx.nodes.get(source.node_id)):
         raise FailedPreconditionError(f"node {source.hostname} is down")
-    return not replicas.users(tx, record.id, source.node_id)
+    return not data_records.users(tx, record.id, source.node_id)
+
+
+def fence(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
+    """Record that the source needs an activation if the move fails from now on."""
+    record.activation.CopyFrom(replicas.next_stamp(tx, record, clock, rng))
 
 
 def switch(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
-    _require_no_jobs(tx, record)
-    replicas.switch(tx, record, record.move.target.node_id, clock, rng)
+    if record.move.source.node_id != record.move.target.node_id:
+        _require_no_jobs(tx, record)
+    _hand_over(tx, record, record.move.target.node_id, clock, rng)
     record.move.state, record.move.switched_at = DataMove.STARTING, tx.version
 
 
+def _hand_over(tx: WriteTx, record: ReplicaData, node_id: str, clock: Clock, rng: Random) -> None:
+    stamp = replicas.next_stamp(tx, record, clock, rng)
+    if record.move.mode != DataMove.COPY:
+        stamp.filled = record.move.mode == DataMove.NO_COPY
+    replicas.switch(tx, record, node_id, clock, rng)
+    record.ClearField("activation")
+    if replicas.has_stamps(tx, node_id):
+        record.activation.CopyFrom(stamp)
+
+
 def start_error(tx: ReadTx, record: ReplicaData) -> str | None:
-    """Return why the replica did not start on the target, "" if it did, or None if it is early."""
-    live, attempts = _live_tasks(tx, record), _since_switch(tx, record)
-    if any(tasks.is_running(task) and task.node_id == record.move.target.node_id for task in live):
+    """Return why the replicas did not start on the target, "" if they did, or None if early."""
+    if record.activation.id and nodes.is_ready(tx.nodes.get(record.home.node_id)):
+        return None
+    by_slot = defaultdict(list)
+    for task in data_records.tasks_of(tx, record.id):
+        if not tasks.belongs_to_job(task):
+            by_slot[task.service_id, task.slot].append(task)
+    errors = [_slot_error(tx, record.move, slot) for slot in by_slot.values()]
+    return next(filter(None, errors), None if None in errors else "")
+
+
+def _slot_error(tx: ReadTx, move: DataMove, slot: list[api.Task]) -> str | None:
+    live, attempts = _live(slot), _since_switch(move, slot)
+    if any(tasks.is_running(task) and task.node_id == move.target.node_id for task in live):
         return ""
     is_starting = any(_may_have_run(tx, task) for task in attempts if task in live)
     for task in attempts:
@@ -176,26 +281,29 @@ def start_error(tx: ReadTx, record: ReplicaData) -> str | None:
                 return "" if tasks.has_completed(task) else moves.describe_failure(task)
         elif task.node_id and live:  # The history may soon lose the fact that it ran.
             return "its task was replaced; see `swarmctl service ps`"
-    return None if live and not services.is_job(data_homes.find_service(tx, record.id)) else ""
+    return None if live else ""
 
 
-def _live_tasks(tx: ReadTx, record: ReplicaData) -> list[api.Task]:
-    wanted = filter(tasks.is_wanted, data_homes.tasks_of(tx, record.id))
+def _live(found: list[api.Task]) -> list[api.Task]:
+    wanted = filter(tasks.is_wanted, found)
     return [task for task in wanted if replica_data.used_by(task) and not tasks.is_terminal(task)]
 
 
-def _since_switch(tx: ReadTx, record: ReplicaData) -> list[api.Task]:
+def _since_switch(move: DataMove, found: list[api.Task]) -> list[api.Task]:
+    evicted = set(map(moves.source_id, found)) if move.mode != DataMove.COPY else ()
     return [
         task
-        for task in data_homes.tasks_of(tx, record.id)
-        if task.node_id in ("", record.move.target.node_id)
-        and task.meta.version.index >= record.move.switched_at
+        for task in found
+        if task.node_id in ("", move.target.node_id)
+        and task.meta.version.index >= move.switched_at
+        and task.id not in evicted
     ]
 
 
 def finish(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
     """End the move, once the replica has started on the target or failed to."""
-    move, attempts = record.move, _since_switch(tx, record)
+    move = record.move
+    attempts = _since_switch(move, data_records.tasks_of(tx, record.id))
     if record.home.node_id != move.target.node_id:
         move.state = DataMove.SUCCEEDED  # The target has joined again as another node.
     elif (error := start_error(tx, record)) == "":
@@ -204,18 +312,29 @@ def finish(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
         move.state = DataMove.FAILED
         move.error = f"it did not start on {move.target.hostname}: {error}"
         can_return = move.mode == DataMove.COPY and tx.nodes.get(move.source.node_id) is not None
-        if can_return and not any(_may_have_run(tx, task) for task in attempts):
-            replicas.switch(tx, record, move.source.node_id, clock, rng)
+        jobs = (
+            t
+            for t in tx.tasks.find(by.node(move.target.node_id))
+            if replica_data.used_by(t) == record.id
+        )
+        writers = attempts + _since_switch(move, list(jobs))
+        if can_return and not any(_may_have_run(tx, task) for task in writers):
+            _hand_over(tx, record, move.source.node_id, clock, rng)
             move.switched_at = 0
-            exited_slots.refill(tx, attempts[-1].id, clock.now(), rng)
+            for task in {(task.service_id, task.slot): task for task in attempts}.values():
+                if not tasks.belongs_to_job(task):
+                    exited_slots.refill(tx, task.id, clock.now(), rng)
 
 
 def give_up(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
     """End the move if the replica is held back, for example by a dependency or a breaker."""
     finish(tx, record, clock, rng)
-    move, live = record.move, _live_tasks(tx, record)
-    if move.state == DataMove.STARTING and all(task.status.state in _IDLE for task in live):
-        command = f"swarmctl explain {replica_data.split(record.id)[0]}"
+    move, live = record.move, _live(data_records.tasks_of(tx, record.id))
+    late = [task for task in live if not tasks.is_running(task)]
+    if move.state == DataMove.STARTING and all(task.status.state in _IDLE for task in late):
+        command = (
+            f"swarmctl explain {late[0].service_annotations.name}" if late else "swarmctl node ls"
+        )
         move.state, move.error = DataMove.FAILED, f"it still waits to start: see `{command}`"
 
 

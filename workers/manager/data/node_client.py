@@ -27,7 +27,7 @@ class NodeClient:
 
     async def copy(self, move: DataMove, request: DataCall, count: Callable[[int], None]) -> None:
         """Pass the stream of a SEND request to the target, and wait until it has verified it."""
-        receive = DataCall(action=DataCall.RECEIVE, replica=request.replica)
+        receive = DataCall(action=DataCall.RECEIVE, replica=request.replica, stamp=request.stamp)
         async with (
             self._open(move.target.node_id, receive) as target,
             self._open(move.source.node_id, request) as source,

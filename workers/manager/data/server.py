@@ -8,7 +8,7 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
-from swarmd.api import nodes
+from swarmd.api import nodes, services
 from swarmd.api.protos.data_pb2 import (
     DataCall,
     DataDirectory,
@@ -19,6 +19,7 @@ from swarmd.api.protos.data_pb2 import (
     MoveDataRequest,
     RemoveDataRequest,
     RemoveDataResponse,
+    ReplicaData,
     ReportDataRequest,
     ReportDataResponse,
 )
@@ -30,9 +31,10 @@ from swarmd.concurrency import time_limit
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError, SwarmError
 from swarmd.rpc.authorize import get_caller
 from swarmd.store import Store, by
-from workers.manager.data import inventory, move_steps
-from workers.manager.data.mover import DataMover
+from workers.manager.data import inventory, move_steps, replicas
+from workers.manager.data.mover import ACTIONS, DataMover
 from workers.manager.data.node_client import NodeClient
+from workers.manager.placement import data_records
 
 _MEASURE_SECONDS: Final = 20.0
 
@@ -49,13 +51,14 @@ class DataApi(DataServicer):
 
     async def ReportData(self, request: ReportDataRequest, context: Any) -> ReportDataResponse:
         node_id, tx = get_caller(context).node_id, self._store.view()
-        if len(request.directories) > replica_data.MAX_PER_NODE:
+        reported = {*request.directories, *request.copies}
+        if len(reported) > replica_data.MAX_PER_NODE:
             limit = f"{replica_data.MAX_PER_NODE:,}"
             raise InvalidArgumentError(f"a node can report at most {limit} data directories")
-        if tx.nodes.get(node_id) is None:
+        if (node := tx.nodes.get(node_id)) is None:
             raise NotFoundError("node", node_id)
         names = {record.id for record in tx.data.find(by.node(node_id))}
-        names.update(filter(replica_data.is_name, request.directories))
+        names.update(filter(replica_data.is_name, reported))
         apply = partial(
             inventory.apply_report,
             node_id=node_id,
@@ -67,6 +70,8 @@ class DataApi(DataServicer):
         for result in await self._store.batch(changes) if changes else ():
             if isinstance(result, SwarmError):
                 raise result
+        if node.unreported_since:
+            await self._store.update(partial(inventory.confirm_report, node_id=node_id))
         return ReportDataResponse()
 
     async def ListData(self, request: ListDataRequest, context: Any) -> ListDataResponse:
@@ -75,11 +80,11 @@ class DataApi(DataServicer):
         directories = [
             inventory.describe(tx, record, copy)
             for record in sorted(tx.data.find(), key=lambda record: replica_data.split(record.id))
-            for copy in inventory.copies(record)
+            for copy in inventory.listed_copies(tx, record)
         ]
         by_node = defaultdict(list)
         for directory in directories:
-            directory.error = self._why_unreachable(directory.node_id)
+            directory.error = self._why_unreachable(directory.node_id) or directory.error
             if not directory.error:
                 directory.error = "not measured in time"
                 by_node[directory.node_id].append(directory)
@@ -108,9 +113,29 @@ class DataApi(DataServicer):
         replica_data.split(request.replica)
         if request.mode not in DataMove.Mode.values():
             raise InvalidArgumentError(f"unknown mode {request.mode}: upgrade the managers")
+        if request.mode == DataMove.RENAME:
+            replica_data.split(request.new_name)
+        owners = data_records.services_of(self._store.view(), request.replica)
+        if any(map(services.is_per_node, owners)) and request.mode != DataMove.COPY:
+            return await self._change_in_place(request)
         return await self._store.update(
             lambda tx: move_steps.begin(tx, request, self._clock, self._rng)
         )
+
+    async def _change_in_place(self, request: MoveDataRequest) -> DataMove:
+        """Accept, create or rename the directories of a global service, which never move."""
+        tx, replica = self._store.view(), request.replica
+        node_ids = [request.node_id]
+        if request.mode == DataMove.RENAME:
+            copies = (tx.data.get(replica) or ReplicaData()).copies
+            node_ids = [copy.node_id for copy in copies if tx.nodes.get(copy.node_id)]
+        call = DataCall(action=ACTIONS[request.mode], replica=replica, successor=request.new_name)
+        for node_id in node_ids:
+            await self._client.call(node_id, call)
+        idle = list(filter(replicas.is_idle, data_records.users(tx, replica, request.node_id)))
+        await self._store.update(lambda tx: replicas.replace(tx, idle, self._clock, self._rng))
+        target = data_records.copy_on(tx, request.node_id)
+        return DataMove(mode=request.mode, state=DataMove.SUCCEEDED, target=target)
 
     async def GetDataMove(self, request: GetDataMoveRequest, context: Any) -> DataMove:
         if (record := self._store.view().data.get(request.replica)) is None:

@@ -18,6 +18,7 @@ from swarmd.api.protos.deployments_pb2 import (
 )
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
 from swarmd.api.releases import canaries, deployments, payload_versions
+from swarmd.api.runtime import replica_data
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.control import domain_checks, names, payloads, restore
@@ -25,6 +26,7 @@ from workers.manager.deployments import changes, operations, outcomes, rotation_
 from workers.manager.history import recording, secret_rotation, service_history, stack_history
 from workers.manager.orchestrators import manual_starts
 from workers.manager.placement import unfinished_updates
+from workers.manager.placement.data_changes import DataChanges
 
 _RETAINED_PER_SUBJECT: Final = 10
 _RETAINED: Final = 200
@@ -155,6 +157,7 @@ class Plan:
             raise InvalidArgumentError("each service needs a unique name and the stack's label")
         for spec in request.specs:
             domains.mark(spec)
+            replica_data.mark(spec)
         domain_checks.check(tx, request.specs, deployment.origin)  # before the first batch
         existing = changes.by_name(tx, request.subject)
         stack_tasks = (
@@ -162,6 +165,7 @@ class Plan:
         )
         self.specs, notes = manual_changes.merge(self.specs, existing, stack_tasks)
         deployment.warnings.extend(notes)
+        self._check_data(list(existing.values()))
         if existing:
             self._take_checkpoint(existing)
             outcomes.mark_attempt(tx, request.subject, failed=False)
@@ -181,6 +185,11 @@ class Plan:
                 )
         deployment.rollback_on_failure = request.rollback_on_failure
         self._protect(self._running_migrations())
+
+    def _check_data(self, existing: list[api.Service]) -> None:
+        data = DataChanges(self.tx, self.specs.values(), existing, is_pruned=self.request.prune)
+        data.check(self.deployment.origin, allows_empty=self.request.empty_data)
+        self.deployment.warnings.extend(data.notices())
 
     def _plan_update(self, service: api.Service) -> None:
         name, spec = service.spec.annotations.name, api.ServiceSpec()
@@ -288,7 +297,10 @@ class Plan:
             target.stopped[:] = failed.checkpoint.stopped
         migrations = self._running_migrations()
         note = changes.new_note(deployment, RevisionNote.STACK_ROLLBACK, self.now)
+        before = stack_history.list_services(tx, history.name)
         deployment.members.extend(changes.restore_stack(tx, history, target, note, self.rng))
+        restored = (item.spec for item in stack_history.list_services(tx, history.name))
+        deployment.warnings.extend(DataChanges(tx, restored, before, is_pruned=True).notices())
         deployment.restored = revision.number
         outcomes.report_secrets(tx, deployment, revision)
         outcomes.mark_attempt(tx, deployment.subject, failed=follows_failure)

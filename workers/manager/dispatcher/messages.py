@@ -63,7 +63,8 @@ def prepare_task(task: api.Task, *, restarts_locally: bool = False) -> api.Task:
     if TaskLabel.EXCLUSIVE.read(task):
         TaskLabel.EXCLUSIVE.copy(task, copy)
     if tasks.is_host_process(task):
-        TaskLabel.REPLACES.copy(task, copy)
+        for text_label in (TaskLabel.REPLACES, TaskLabel.DATA, TaskLabel.DATA_STAMP):
+            text_label.copy(task, copy)
     if restarts_locally:
         for label in (
             TaskLabel.RESTART_ATTEMPT,

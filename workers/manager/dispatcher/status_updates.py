@@ -19,7 +19,7 @@ from swarmd.store import Store, WriteTx
 from workers.manager.dispatcher import renames
 from workers.manager.dispatcher.report_content import clean_description, clean_status
 from workers.manager.guard import Guard, SkippedError
-from workers.manager.placement import affinity, exclusive
+from workers.manager.placement import affinity, data_homes, exclusive
 
 _MAX_PAUSE_SECONDS: Final = 0.1
 _MIN_RETRY_SECONDS: Final = 0.1
@@ -213,6 +213,7 @@ def _task_change(
             return  # the task was deleted
         task = tx.tasks.copy(task_id)
         if apply_status(task, status, manager_id, now):
+            data_homes.explain_refusal(tx, task)
             # Decided here so that every watcher of this change treats the rejection alike.
             if tasks.is_wanted_job(task) and affinity.can_skip_node(tx, task):
                 TaskLabel.SKIPPED.write(task, True)

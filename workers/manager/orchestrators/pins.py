@@ -72,6 +72,8 @@ class Pins(Loop):
     def _starts_pinned_task(self, event: Any) -> bool:
         task: api.Task = event.object
         starts = tasks.has_started(task) and not tasks.has_started(event.old)
+        if tasks.is_running(task) and not tasks.is_running(event.old):
+            starts |= options.of_task(task).data_directory
         return starts and affinity.remembers_nodes(self.store.view().services.get(task.service_id))
 
 
@@ -97,14 +99,21 @@ def _store_pin(tx: WriteTx, task: api.Task) -> None:
         return
     if not (affinity.has_pins(service) or traits.local_data(task)):
         return
-    current, replica = tx.tasks.get(task.id), replica_data.name_of(task)
+    current = tx.tasks.get(task.id)
     is_live = current is not None and tasks.is_wanted_job(current) and tasks.is_assigned(current)
     if options.of_task(task).data_directory:
-        if data_homes.is_outdated(tx, replica, task.node_id):
+        if data_homes.is_outdated(tx, replica_data.used_by(task), task.node_id):
             return
-        data_homes.claim(tx, replica, task.node_id, is_running=is_live)
+        data_homes.claim(tx, task, is_live=is_live)
+    if options.of_task(task).data_name:  # Its record ties all replicas to one node.
+        _delete_pin(tx, affinity.pin_id(task))
+    else:
+        _write_pin(tx, task, is_live=is_live)
+
+
+def _write_pin(tx: WriteTx, task: api.Task, *, is_live: bool) -> None:
     pin = affinity.new_pin(task.service_id, task.slot, task.node_id)
-    pin.replica, pin.local_data[:] = replica, traits.local_data(task)
+    pin.replica, pin.local_data[:] = replica_data.name_of(task), traits.local_data(task)
     if (stored := tx.pins.get(pin.id)) is None:
         if not kinds.unaware(_KIND, tx.nodes.find(by.role(api.NodeRole.MANAGER))):
             tx.pins.create(pin)

@@ -23,7 +23,15 @@ from swarmd.api.scheduling.engines import engine_of
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, by
-from workers.manager.placement import data_homes, exclusive, fit, hosts, local_data, loss_policy
+from workers.manager.placement import (
+    data_homes,
+    data_records,
+    exclusive,
+    fit,
+    hosts,
+    local_data,
+    loss_policy,
+)
 
 MAX_SKIPPED_NODES: Final = 16
 """The number of nodes that are skipped in a row before the restart policy applies."""
@@ -90,7 +98,7 @@ def new_pin(service_id: str, slot: int, node_id: str) -> Pin:
 
 def pin_of(tx: ReadTx, replica: str) -> Pin | None:
     """Return the Pin of the replica with a name of the form SERVICE.SLOT."""
-    service = data_homes.find_service(tx, replica)
+    service = data_records.find_service(tx, replica)
     return tx.pins.get(f"{service.id}-{replica_data.split(replica)[1]}") if service else None
 
 
@@ -104,6 +112,9 @@ def resolve(tx: ReadTx, task: api.Task) -> Affinity:
     node_id, obstacle = _required_node(tx, task)
     if node_id or obstacle:
         return Affinity(hosts.node_for(tx, node_id, task), pinned=True, obstacle=obstacle)
+    if unfit := _unfit_for_sharers(tx, task):
+        skipped = unfit | TaskLabel.SKIPPED_NODES.read(task)
+        return Affinity("" if previous in skipped else previous, skipped=skipped)
     if host := TaskLabel.HOST.read(task):
         node = tx.nodes.get(hosts.node_for(tx, host, task))
         if node is not None and not nodes.is_drained(node) and fit.satisfies(task.spec, node):
@@ -116,27 +127,43 @@ def resolve(tx: ReadTx, task: api.Task) -> Affinity:
     return Affinity("" if leaves else previous, skipped=skipped)
 
 
+def _unfit_for_sharers(tx: ReadTx, task: api.Task) -> frozenset[str]:
+    """Return the nodes that another service with the same new data could not run on."""
+    replica = replica_data.used_by(task)
+    sharers = data_records.services_of(tx, replica) if replica else ()
+    specs = [service.spec.task for service in sharers if service.id != task.service_id]
+    members = tx.nodes.find() if specs else ()
+    return frozenset(n.id for n in members if not all(fit.satisfies(spec, n) for spec in specs))
+
+
 def _required_node(tx: ReadTx, task: api.Task) -> tuple[str, str]:
     """Return the node that a pin or a data directory requires, and why the task must wait."""
     node_id, values = "", options.of_task(task)
     if values.data_from:
-        return _node_of_replica(tx, values.data_from)
-    if has_pins(tx.services.get(task.service_id)):
+        return _node_of_replica(tx, data_records.resolve(tx, values.data_from))
+    if has_pins(tx.services.get(task.service_id)) and not values.data_name:
         pin = tx.pins.get(pin_id(task))
         # The label covers the time until the pin is stored.
         node_id = TaskLabel.PREVIOUS_NODE.read(task) if pin is None else pin.node_id
     if values.data_directory and not services.is_per_node(tx.services.get(task.service_id)):
-        return data_homes.locate(tx, replica_data.name_of(task), node_id)
+        node_id, obstacle = data_homes.locate(tx, replica_data.used_by(task), node_id)
+        return node_id, obstacle or data_homes.removed_user(tx, task, node_id)
     return node_id, ""
 
 
 def _node_of_replica(tx: ReadTx, replica: str) -> tuple[str, str]:
-    service, pin = data_homes.find_service(tx, replica), pin_of(tx, replica)
-    placed = (task.node_id for task in data_homes.tasks_of(tx, replica) if tasks.is_running(task))
-    node_id, obstacle = pin.node_id if pin else next(placed, ""), ""
-    if service is None or data_homes.has_directories(service):
+    owners = [options.of_service(item.spec) for item in data_records.services_of(tx, replica)]
+    node_id = obstacle = ""
+    if not any(values.data_name for values in owners):
+        running = filter(tasks.is_running, data_records.own_tasks(tx, replica))
+        node_id = (pin_of(tx, replica) or next(running, Pin())).node_id
+    if data_homes.is_directory(tx, replica):
+        has_started = bool(node_id)
         node_id, obstacle = data_homes.locate(tx, replica, node_id)
-    if not node_id:
+        is_new = not has_started and (record := tx.data.get(replica)) and record.home.tentative
+        if is_new and not any(values.depends_on for values in owners):
+            node_id = ""  # The job goes first only if the replica may be waiting for it.
+    if not (node_id or obstacle):
         obstacle = TaskCondition.PINNED.text(f"the node of {replica}, which has not started")
     return node_id, obstacle
 
@@ -241,6 +268,7 @@ def pin_message(tx: ReadTx, task: api.Task, node_id: str, reason: str = "") -> s
             f" swarmctl node pair {hostname}"
         )
     if replica := replica_data.used_by(task):
+        replica = data_records.resolve(tx, replica) if options.of_task(task).data_from else replica
         return TaskCondition.PINNED.text(data_homes.describe_wait(tx, replica, hostname, reason))
     flag = "--label-rm swarmd.pin"
     if service is not None and not has_pins(service):

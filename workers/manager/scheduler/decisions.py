@@ -10,7 +10,7 @@ from swarmd.api.runtime import replica_data
 from swarmd.errors import SwarmError
 from swarmd.store import WriteTx
 from workers.manager.ipam.address_pool import AddressPool
-from workers.manager.placement import affinity, exclusive
+from workers.manager.placement import affinity, data_homes, exclusive
 from workers.manager.scheduler.node_info import NodeInfo, is_desired
 from workers.manager.scheduler.placement import Assignment
 
@@ -63,6 +63,8 @@ def assign(assignment: Assignment, exclusions: str, now: float, pool: AddressPoo
         current.assigned_generic_resources.extend(generic)
         current.volumes.extend(volumes)
         exclusive.mark(tx, current)
+        if replica_data.used_by(current):
+            data_homes.assign(tx, current)
         if current.networks:
             pool.attach(tx, node.id, [attachment.network for attachment in current.networks])
         tx.tasks.update(current, reason=f"other nodes excluded: {exclusions}" if exclusions else "")

@@ -3,6 +3,7 @@
 import asyncio
 import os
 from collections.abc import Iterable
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 from typing import Any, Final
@@ -14,7 +15,6 @@ from swarmd.clock import Clock
 from swarmd.config import NodeConfig
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
-from workers.agent.data.directories import Directory
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import RejectedError, TemporaryError
 from workers.agent.executors.path_calls import Call, PathCalls, TaskCalls
@@ -87,8 +87,9 @@ class _SandboxHost(SandboxHost):
 
 
 class _Files(TaskFiles):
-    def _provide_data(self, data: Directory, owner: tuple[int, int]) -> None:
-        super()._provide_data(data, (os.getuid(), os.getgid()))
+    async def prepare(self, settings: ProgramSettings, write_credentials: Any) -> None:
+        own = replace(settings, uid=os.getuid(), gid=os.getgid())
+        await super().prepare(own, write_credentials)
 
 
 class SimulatedProcessHost(ProcessHost):

@@ -12,6 +12,7 @@ from swarmd.api.networking import domains, routing_mesh
 from swarmd.api.networks import spans_nodes
 from swarmd.api.releases import revisions
 from swarmd.api.releases.equivalence import keep_stored_form
+from swarmd.api.runtime import replica_data
 from swarmd.api.scheduling.constraints import InvalidConstraintError
 from swarmd.api.scheduling.placement_keys import find_mistakes
 from swarmd.api.settings import cluster_warnings, option_support, service_warnings
@@ -190,6 +191,7 @@ async def _prepare(call: Call, spec: api.ServiceSpec, stored: api.ServiceSpec) -
     warnings += adapt(spec, networks, has_overlay=routing_mesh.is_available(spec, nodes))
     warnings += adapt_stack_process(spec, stored, networks, nodes)
     warnings += service_warnings.of_spec(spec)
+    warnings += replica_data.change_warnings(stored, spec)
     attached = [networks[attachment.target] for attachment in spec.task.networks]
     warnings += cluster_warnings.of_attachments(spec.task, filter(spans_nodes, attached), nodes)
     for network in attached:  # the Docker CLI does not print the warnings of a stack's networks

@@ -13,7 +13,7 @@ from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import stopping
 from swarmd.api.networking import routing_mesh
 from swarmd.api.releases import revisions
-from swarmd.api.runtime import images
+from swarmd.api.runtime import images, replica_data
 from swarmd.api.scheduling.placement_keys import find_mistakes
 from swarmd.api.settings import cluster_warnings, option_support, service_warnings
 from swarmd.api.settings.node_reports import wait_for_reports
@@ -84,6 +84,7 @@ async def create(
     response = await control.api.CreateService(api.CreateServiceRequest(spec=spec))
     click.echo(response.service.id)
     _print_warnings(service_warnings.of_spec(spec))
+    _print_warnings(replica_data.scaling_warnings(api.ServiceSpec(), spec))
     await _warn_about_placement_and_ports(control, response.service.spec)
     return (
         0
@@ -288,6 +289,7 @@ async def _unmatched_removals(
 
 async def _update(control: Control, service: api.Service, spec: api.ServiceSpec) -> None:
     response = await update_service(control, service, api.UpdateServiceRequest(spec=spec))
+    _print_warnings(replica_data.change_warnings(service.spec, spec))
     new, old = (
         (version.endpoint, version.task.placement, version.annotations.labels.get(labels.LISTEN))
         for version in (spec, service.spec)

@@ -22,7 +22,7 @@ from swarmd.api.protos.revisions_pb2 import GetSecretMatchRequest
 from swarmd.api.releases import canaries
 from swarmd.api.releases.equivalence import keep_stored_form
 from swarmd.api.releases.payload_versions import base_name, next_version
-from swarmd.api.runtime import confinement
+from swarmd.api.runtime import confinement, replica_data
 from swarmd.api.settings import option_support, service_warnings
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.artifacts import pin_artifacts
@@ -66,6 +66,7 @@ class DeploySettings(NamedTuple):
     """When to pin image tags to digests: always, changed or never."""
     grants: Sequence[Grant] = ()
     """The grants of a deployer, whose defaults the manager adds to each spec."""
+    empty_data: bool = False
 
 
 async def prepare(
@@ -339,6 +340,7 @@ def desired_spec(
     desired.CopyFrom(spec)
     confinement.mark(desired)
     domains.mark(desired)
+    replica_data.mark(desired)
     if current is not None:
         desired.task.force_update = current.spec.task.force_update
         if current.spec.task.container.HasField("pull_options"):

@@ -51,8 +51,12 @@ async def describe_deployment(
         if name not in existing or existing[name].spec != spec
     ]
     request = messages.GetPreviewRequest(
-        specs=changed, removed_service_ids=[service.id for service in obsolete]
+        specs=changed,
+        removed_service_ids=[service.id for service in obsolete],
+        empty_data=settings.empty_data,
     )
+    if not settings.prune:
+        request.omitted_service_ids[:] = [s.id for s in deploy.obsolete_services(stack, existing)]
     preview = await call_releases(control, "GetPreview", request)
     outdated = set(preview.outdated_task_ids)
     hostnames = {node.id: display_name(node) for node in await list_all(control, "node")}
@@ -82,7 +86,7 @@ async def describe_deployment(
                 for task in all_tasks
                 if task.id in preview.data_notices and task.service_id == current.id
             )
-    return lines
+    return lines + [f"Warning: {notice}" for notice in preview.directory_notices]
 
 
 async def list_differences(

@@ -77,6 +77,9 @@ _DEPLOY_OPTIONS: Final = (
         "--prune", is_flag=True, help="Remove services that are no longer in the Compose files"
     ),
     click.option(
+        "--empty-data", is_flag=True, help="Start new data directories empty, even after a rename"
+    ),
+    click.option(
         "--with-registry-auth",
         is_flag=True,
         help="Send your `docker login` credentials to the nodes",
@@ -143,6 +146,7 @@ async def deploy(
     files: list[str],
     env_paths: tuple[str, ...],
     prune: bool,
+    empty_data: bool,
     with_registry_auth: bool,
     resolve_image: str,
     dry_run: bool,
@@ -153,7 +157,11 @@ async def deploy(
     if dry_run and options.is_json:
         raise click.UsageError("--dry-run has no JSON output: omit --format")
     request = StartDeploymentRequest(
-        action=Deployment.DEPLOY, subject=name, prune=prune, rollback_on_failure=rollback_on_failure
+        action=Deployment.DEPLOY,
+        subject=name,
+        prune=prune,
+        empty_data=empty_data,
+        rollback_on_failure=rollback_on_failure,
     )
     if path := await asyncio.to_thread(detection.find_file, control.settings, files):
         from swarmd.ctl.supervisord.deploy import deploy_file  # noqa: PLC0415 - slow to import
@@ -172,7 +180,7 @@ async def deploy(
     for notice in (*desired.notices, *excluded_node_warnings(desired, members, networks)):
         click.echo(f"warning: {printable(notice)}", err=True)
     credentials = await _find_credentials(desired) if with_registry_auth else {}
-    settings = DeploySettings(prune, credentials, resolve_image)
+    settings = DeploySettings(prune, credentials, resolve_image, empty_data=empty_data)
     settings = await limited.check(control, desired, settings)
     request.directory = source_directory(files)
     if dry_run:

@@ -9,6 +9,7 @@ from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_stack_objects
+from swarmd.ctl.commands.data import delete_stack_data
 from swarmd.ctl.commands.stack.deploy import (
     KINDS,
     Reporter,
@@ -26,18 +27,27 @@ from swarmd.errors import SwarmError
     default=True,
     help="Do not wait for tasks to stop (the default; use --detach=false to wait)",
 )
+@click.option(
+    "--delete-data", is_flag=True, help="Also delete all copies of their data directories"
+)
 @OPTIONAL_TIMEOUT
 @with_control
 async def remove_command(
-    control: Control, names: tuple[str, ...], *, detach: bool, timeout_seconds: float | None
+    control: Control,
+    names: tuple[str, ...],
+    *,
+    detach: bool,
+    delete_data: bool,
+    timeout_seconds: float | None,
 ) -> int:
     """Remove stacks with their services, secrets, configs and networks"""
     status = 0
-    detach = detach and timeout_seconds is None  # --timeout implies waiting
+    detach = detach and timeout_seconds is None and not delete_data  # both imply waiting
     for name in names:
         if not any((objects := await list_stack(control, name)).values()):
             click.echo(f"Nothing found in stack: {name}", err=True)
-        status |= await remove_objects(control, objects, click.echo, timeout_seconds, detach=detach)
+        failed = await remove_objects(control, objects, click.echo, timeout_seconds, detach=detach)
+        status |= failed or (delete_data and await delete_stack_data(control, name))
     return status
 
 

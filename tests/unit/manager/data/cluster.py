@@ -5,7 +5,7 @@ from random import Random
 from swarmd.api.protos.data_pb2 import DataMove, MoveDataRequest, ReportDataRequest
 from tests.unit.manager.orchestrators.scheduled_cluster import service
 from workers.manager.data import inventory, move_steps
-from workers.manager.placement import data_homes
+from workers.manager.placement import data_records
 
 
 def database(**fields):
@@ -48,8 +48,9 @@ async def pending_error(cluster, db):
 
 async def step(cluster, function):
     def change(tx, clock, rng):
-        function(tx, record := data_homes.edit(tx, "db.1"), clock, rng)
-        data_homes.save(tx, record)
+        function(tx, record := data_records.edit(tx, "db.1"), clock, rng)
+        record.ClearField("activation")  # as if the node had responded
+        data_records.save(tx, record)
 
     await write(cluster, change)
 

@@ -138,12 +138,12 @@ async def test_ambiguous_hostname_deletes_nothing(cluster):
         inventory.find_removable(cluster.store.view(), "db.1", "b")
 
 
-async def test_orphan_that_was_deleted_by_hand_is_forgotten(cluster):
+async def test_orphan_that_has_vanished_is_not_created_again(cluster):
     await cluster.delete(await running_on_b(cluster))
 
     await report(cluster, "b", present=False)
 
-    assert not cluster.store.view().data.find()
+    assert "is missing on b" in await pending_error(cluster, await cluster.deploy(database()))
 
 
 async def test_host_that_rejoins_during_a_move_keeps_its_replica(cluster):

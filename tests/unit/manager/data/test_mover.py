@@ -37,12 +37,12 @@ class Nodes:
     """A `NodeClient` whose copies take no time."""
 
     def __init__(self):
-        self.stale = []
+        self.stale = set()
         self.error = None
 
     async def call(self, node_id, request):
         if request.action == DataCall.MARK_STALE:
-            self.stale.append(node_id)
+            self.stale.add(node_id)
         return DataDirectory()
 
     async def copy(self, *_):
@@ -105,7 +105,7 @@ async def test_move_ends_if_the_replica_waits_for_a_dependency(cluster):
         await cluster.advance(60)
 
     assert "still waits to start" in record(cluster).move.error
-    assert (record(cluster).home.node_id, nodes.stale) == ("c", ["b"])
+    assert (record(cluster).home.node_id, nodes.stale) == ("c", {"b"})
 
 
 async def test_copy_of_a_failed_move_becomes_stale(cluster):
@@ -115,7 +115,7 @@ async def test_copy_of_a_failed_move_becomes_stale(cluster):
     async with moving(cluster, nodes):
         await begin(cluster, "c")
 
-    assert (cluster.locations(db), nodes.stale) == (["b"], ["c"])
+    assert (cluster.locations(db), nodes.stale) == (["b"], {"c"})
 
 
 async def test_copy_of_a_failed_move_does_not_take_over_after_a_rejoin(cluster):

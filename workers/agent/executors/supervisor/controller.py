@@ -115,6 +115,8 @@ class SupervisorController:
         if not was_started:
             if service.node_env_file and self._planner.current:
                 await self._reload_env_files()
+            if self._files is not None:
+                await self._files.check_data()
             await self._lock_directories()
             client = await self._link.wait_connected()
             await self._network.isolate(client.url)

@@ -22,16 +22,14 @@ from swarmd.api.runtime import replica_data
 from swarmd.api.settings import options
 from swarmd.artifacts.limits import ArtifactError
 from swarmd.concurrency import OwnedTasks, cancel_and_wait, time_limit, wait_any
-from swarmd.state.artifact_dirs import make_traversable
-from swarmd.state.state_dir import PRIVATE_DIR
 from workers.agent.artifacts.cache import ArtifactCache, Request
-from workers.agent.data.directories import Directory
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import GoneError, InProgressError, RejectedError, TemporaryError
-from workers.agent.executors.path_calls import TaskCalls, accessing
-from workers.agent.executors.supervisor import directories, sandbox
+from workers.agent.executors.path_calls import TaskCalls
+from workers.agent.executors.supervisor import sandbox
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.messages import Limits, ProgramSettings, ProgramStatus
+from workers.agent.executors.supervisor.task_data import TaskData
 
 ARTIFACT_VARIABLE: Final = "ARTIFACT_DIRECTORY"
 DATA_VARIABLE: Final = "DATA_DIRECTORY"
@@ -65,8 +63,7 @@ class TaskFiles:
         self._link = link
         self._calls = calls
         self._release = artifacts.of_task(task)
-        replica = replica_data.used_by(task)
-        self._data = Directory(self._cache.dirs, replica) if replica else None
+        self._data = TaskData(task, self._cache.dirs) if replica_data.used_by(task) else None
         self._tasks = OwnedTasks()
         self._installation: asyncio.Task[None] | None = None
 
@@ -76,7 +73,7 @@ class TaskFiles:
 
     @property
     def data_path(self) -> str:
-        return str(self._data.path) if self._data else ""
+        return str(self._data.directory.path) if self._data else ""
 
     def wrap(self, expand: _Expand) -> _Expand:
         """Extend a template expansion to add the directories and hide the download credentials."""
@@ -114,13 +111,20 @@ class TaskFiles:
         InProgressError after a few seconds.
         """
         release = self._release
+        if self._data is not None:
+            self._data.owner = settings.uid, settings.gid
         try:
             if self._installation is None:
-                await self._calls.run(self._make_directories, settings)
+                await self._calls.run(self._make_directories)
             if release is not None:
                 await self._wait_installed(release, settings, write_credentials)
         except ArtifactError as error:
             raise RejectedError(f"artifact: {error}") from error
+
+    async def check_data(self) -> None:
+        """Check the data directory again, just before the start."""
+        if self._data is not None:
+            await self._calls.run(lambda: self._make_directories(is_starting=True))
 
     async def close(self) -> None:
         """Stop this task's installation. Another task that needs the release starts it again."""
@@ -142,27 +146,15 @@ class TaskFiles:
     def _code_directory(self, release: Release) -> Path:
         return self._cache.directory(release) / release.source.directory
 
-    def _make_directories(self, settings: ProgramSettings) -> None:
+    def _make_directories(self, *, is_starting: bool = False) -> None:
         try:
             self._cache.dirs.make()
             if self._data is not None:
-                self._provide_data(self._data, (settings.uid, settings.gid))
+                self._data.provide(is_starting=is_starting)
         except OSError as error:
             field = "artifact" if self._release else "data-directory"
             path = str(error.filename or self._cache.dirs.root)
             raise RejectedError(f"{field}: cannot use {path}: {error.strerror or error}") from error
-
-    def _provide_data(self, data: Directory, owner: tuple[int, int]) -> None:
-        with accessing(data.path):
-            if reason := data.why_unusable():
-                raise RejectedError(f"data-directory: {reason}")
-            # A job that restores another service's data needs to own a new, empty directory.
-            if options.of_task(self._task).data_from and not data.is_new():
-                return
-            make_traversable(data.path.parent)
-            data.record_mount()
-            path = os.path.realpath(data.path)
-        directories.provide("data-directory", path, owner, PRIVATE_DIR)
 
     async def _wait_installed(
         self, release: Release, settings: ProgramSettings, write_credentials: WriteCredentials

@@ -13,7 +13,7 @@ from swarmd import api
 from swarmd.api.networking import domains
 from swarmd.api.releases.artifact_sources import normalize_inner_directory
 from swarmd.api.replicas import overlap
-from swarmd.api.runtime import confinement, images, security_options
+from swarmd.api.runtime import confinement, images, replica_data, security_options
 from swarmd.api.settings.options import OPTIONS, PREFIX, InvalidOptionError, of_service, set_option
 from swarmd.ctl.commands.service.flags.list_flags import (
     edit_map,
@@ -125,6 +125,7 @@ def merge(spec: api.ServiceSpec, flags: Flags) -> None:
     if domain_port and ("publish_add" in flags or "publish_rm" in flags):
         _keep_domain_port(spec, domain_port)
     domains.mark(spec)
+    replica_data.mark(spec)
     can_overlap = overlap.suits_start_first(spec)
     if can_overlap != could_overlap and of_service(spec).domains:
         for kind in _UPDATE_KINDS:
