@@ -108,6 +108,8 @@ class Checker:
         cluster = self.cluster
         cluster.pins = {pin.id: pin for pin in view.pins.find()}
         cluster.data = {record.id: record for record in view.data.find()}
+        for task in list(cluster.tasks.values()) if self.is_restored else ():
+            self._apply(Deleted(task), "unknown")  # It may have returned to before its assignment.
         known = (cluster.nodes, cluster.services, cluster.tasks, cluster.networks, cluster.breakers)
         for obj in [obj for kind in known for obj in kind.values()]:
             self._compare(obj, durable)

@@ -46,19 +46,20 @@ class DataChecks:
     def newest(self, replica: str) -> list[Host]:
         return [h for h in self.holders(replica) if _content(h, replica) == self._latest[replica]]
 
-    def note_restore(self, replica: str) -> None:
+    def note_restore(self) -> None:
         self._checker.is_restored = True
-        self._cluster.doubtful_data.add(replica)
 
     def wipe(self, replica: str, host: Host, rng: Random) -> None:
         """Delete a disk, a directory or its files. This exempts no start."""
         self._check_kept()
-        self._written.pop((replica, host), None)
-        self._cluster.doubtful_data.add(replica)
         directory = _directory(host, replica)
         remove_tree(rng.choice((directory.path, *directory.path.parents[:2])))
         if directory.stamps.latest().filled and rng.choice((True, False)):
             directory.path.mkdir(parents=True)
+        for name in {*self._latest, *self._cluster.data}:
+            if not _content(host, name):
+                self._written.pop((name, host), None)
+                self._cluster.doubtful_data.add(name)
 
     @contextlib.contextmanager
     def overriding(self, replica: str) -> Iterator[None]:
@@ -107,7 +108,8 @@ class DataChecks:
         for replica, record in cluster.data.items():
             if record.move.state in replica_data.ACTIVE:
                 yield f"the move of {replica} has not ended"
-            for host in self.holders(replica) if replica not in cluster.doubtful_data else ():
+            is_doubtful = self._checker.is_restored or replica in cluster.doubtful_data
+            for host in () if is_doubtful else self.holders(replica):
                 is_other = host.node_id in cluster.nodes and host.node_id != record.home.node_id
                 if is_other and not _directory(host, replica).obstacle():
                     yield f"the copy of {replica} on {host.name} is neither current nor stale"

@@ -131,7 +131,7 @@ class DataOperator:
     async def _restore(self) -> None:
         disk, backup = self.manager.disk, self.rng.choice(self._backups)
         self.trace(f"operator: restores the backup of version {backup.version}")
-        self.checks.note_restore(_REPLICA)
+        self.checks.note_restore()
         self.manager.crash()
         restored = take_over(backup, "manager", self.manager.clock.now(), "the backup").store
         # The simulated manager has no node.

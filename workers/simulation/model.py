@@ -55,7 +55,7 @@ class ClusterModel:
     pins: dict[str, Pin] = field(default_factory=dict)
     data: dict[str, ReplicaData] = field(default_factory=dict)
     doubtful_data: set[str] = field(default_factory=set)
-    """The replicas that may have to wait for the operator, after a loss or a restore."""
+    """The replicas that may have to wait for the operator, after a loss."""
     runs: RunTracker = field(default_factory=RunTracker)
     slots: dict[SlotKey, dict[str, None]] = field(default_factory=lambda: defaultdict(dict))
     on_node: dict[str, dict[str, None]] = field(default_factory=lambda: defaultdict(dict))

@@ -58,3 +58,17 @@ def listed(manager, name, field="State"):
 
 def wait_error(manager, name, text):
     wait(lambda: text in ctl(manager, "service", "ps", "--no-trunc", name), text)
+
+
+def swarmd(node, *args):
+    result = node.swarmd(*args)
+    assert result.returncode == 0, result.stderr
+    return result.stdout
+
+
+def back_up(manager):
+    """Take a backup, and return the arguments that restore it."""
+    (manager.root / "pass").write_text("correct horse battery staple")
+    args = (f"--passphrase-file={manager.root}/pass", f"{manager.root}/backup")
+    ctl(manager, "backup", *args)
+    return ("restore", "--force", *args)

@@ -155,7 +155,7 @@ def test_interrupted_move_leaves_replica_on_source(one, two, held_move, name, ca
     assert f"{name}.1 stays on one" in errors
     assert cause in errors
     wait_starts(one, name, "one", "one")
-    wait(lambda: not any(directory(two, name).parent.iterdir()), "the removal of the copy")
+    wait(lambda: not directory(two, name).parent.exists(), "the removal of the copy")
     wait(lambda: ctl(one, "node", "ls", "--format={{.Status}}").lower().count("ready") == 2)
     ctl(one, "data", "move", f"{name}.1", "two")
     wait_starts(two, name, "one", "one", "two")

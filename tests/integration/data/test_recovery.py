@@ -1,49 +1,22 @@
 """A replica returns to its data after its service, its node or the whole cluster was replaced."""
 
+import os
 import shutil
 
-import pytest
-
 from tests.integration.data.cluster import (
+    back_up,
     create,
     ctl,
     directory,
     join,
     listed,
+    swarmd,
     wait_error,
     wait_starts,
 )
 from tests.support.cluster import RealNode, wait
 from tests.support.paths import ROOT
 from tests.support.releases import UpgradableNode, check_out, install_release, switch_release
-
-
-@pytest.fixture
-def one():
-    with RealNode("--hostname=one") as node:
-        node.start()
-        yield node
-
-
-@pytest.fixture
-def two(one):
-    with RealNode("--hostname=two") as node:
-        join(node, one)
-        yield node
-
-
-def swarmd(node, *args):
-    result = node.swarmd(*args)
-    assert result.returncode == 0, result.stderr
-    return result.stdout
-
-
-def back_up(manager):
-    """Take a backup, and return the arguments that restore it."""
-    (manager.root / "pass").write_text("correct horse battery staple")
-    args = (f"--passphrase-file={manager.root}/pass", f"{manager.root}/backup")
-    ctl(manager, "backup", *args)
-    return ("restore", "--force", *args)
 
 
 def test_replica_returns_after_removal_and_rejoin(one, two):
@@ -127,3 +100,35 @@ def test_directories_of_0_4_0_are_found_and_survive_a_downgrade(tmp_path):
         switch_release(one, old)
         ctl(one, "service", "update", "--force", "db")
         wait_starts(one, "db", "two", "one", "one")
+
+
+def test_directories_of_0_5_0_get_stamps_in_place_and_survive_a_downgrade(tmp_path):
+    old = install_release(check_out("8a61b32c", tmp_path / "source"), tmp_path / "old")
+    with UpgradableNode("--hostname=one") as one, UpgradableNode("--hostname=two") as two:
+        one.use(old)
+        two.use(old)
+        one.start()
+        create(one, "db")
+        join(two, one)
+
+        switch_release(one, new := install_release(ROOT, tmp_path / "new"))
+        wait(directory(one, "db").with_suffix(".json").exists, "the stamp")
+        wait_starts(one, "db", "one")
+        wait(lambda: ctl(one, "node", "ls", "--format={{.Status}}").lower().count("ready") == 2)
+        (directory(one, "db") / "sparse").write_text("rows")
+        os.truncate(directory(one, "db") / "sparse", 9 << 20)
+        ctl(one, "data", "move", "db.1", "two")
+        ctl(one, "data", "rm", "db.1", "one")
+        ctl(one, "data", "move", "db.1", "one")
+        create(one, "web", "--data-name=app")
+        assert "upgrade it to swarmd 0.6.0" in one.ctl("data", "move", "app", "two").stderr
+
+        switch_release(one, old)
+        ctl(one, "service", "update", "--force", "db")
+        ctl(one, "service", "update", "--force", "--detach", "web")
+        wait_error(one, "web", 'invalid swarmd.data-directory "named"')
+        assert not directory(one, "web").exists()
+
+        switch_release(one, new)
+        ctl(one, "service", "update", "--force", "db")
+        wait_starts(one, "db", "one", "two", "one", "one", "one")

@@ -47,7 +47,7 @@ def test_only_a_partial_copy_is_discarded(dirs):
     directory.mark(directory.partial)
     assert not directory.has_data()
     directory.discard_partial()
-    assert not any(directory.path.parent.iterdir())
+    assert not directory.path.parent.exists()
 
 
 async def test_report_is_repeated_after_a_lost_response(dirs):

@@ -182,6 +182,8 @@ class Directory:
         self.unmark(self.stale)
         self.unmark(self.partial)
         self.record_mount()
+        with contextlib.suppress(OSError):  # It has other slots, or is a link or a mount point.
+            self.path.parent.rmdir()
 
     def discard_partial(self) -> None:
         if self.partial.exists():

@@ -193,6 +193,8 @@ class LocalRestarts:
     def reconcile(self) -> float | None:
         """Start the tasks that are due; return the seconds until the next check, if any."""
         if self._contact.is_rejected:
+            for pending in self._exits.values() if self._contact.is_removed else ():
+                pending.blocked_by = "is not restarted, because this node was removed"
             return None
         waits = []
         if not self._contact.is_connected and self._start_replacements():

@@ -1,0 +1,137 @@
+"""Follow the SQLite guide, and then lose its data in each way while a client writes."""
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.integration.data.cluster import (
+    back_up,
+    ctl,
+    directory,
+    join,
+    listed,
+    refusal,
+    swarmd,
+    wait_error,
+)
+from tests.integration.data.django_shop import Client, write_app
+from tests.support.advice import follow
+from tests.support.cluster import RealNode, wait
+from tests.support.doc_page import DocPage
+from tests.support.ports import free_port
+from tests.support.sandbox import visible_directory
+from tests.support.system_python import PYTHON, require_modules
+
+PAGE = DocPage("workloads/sqlite.md")
+
+
+class Shop:
+    """The guide's files, with a free port and a local restic repository."""
+
+    def __init__(self, node, path):
+        self.node, self.path, self.client = node, path, Client(port := free_port())
+        (settings,), (stack, self.commands) = PAGE.blocks("Configure"), PAGE.blocks("Deploy")
+        write_app(path / "app", settings)
+        stack = stack.replace("8000", str(port)).replace("python3", str(PYTHON))
+        stack = stack.replace("schedule:", f"writable_path: {path}/repo, schedule:")
+        (path / "compose.yml").write_text(stack)
+        (path / "restic.env").write_text(f"RESTIC_REPOSITORY={path}/repo\nRESTIC_PASSWORD=x\n")
+        self.run("set -a; . ./restic.env; restic init --no-cache; chown -R www-data repo")
+
+    def run(self, script):
+        environment = self.node.environment | {"PATH": f"{Path(sys.executable).parent}:/usr/bin"}
+        command = ["sh", "-ec", script.replace("python3", str(PYTHON))]
+        subprocess.run(
+            command,
+            cwd=self.path,
+            env=environment,
+            check=True,
+            timeout=120,
+            stdin=subprocess.DEVNULL,
+        )
+
+    def restore(self, host):
+        create, load = PAGE.blocks("Restore")
+        self.run(create.replace("NODE", host) + load)
+
+    def wait_error(self, text):
+        wait_error(self.node, "shop_site", text)
+        return ctl(self.node, "service", "ps", "--format={{.Error}}", "shop_site")
+
+
+@pytest.fixture
+def shop(one):
+    require_modules("django", "gunicorn")
+    with visible_directory() as path:
+        yield Shop(one, path)
+
+
+@pytest.mark.timeout(600)
+def test_site_serves_all_of_its_data_or_waits(one, shop):
+    (alerts := one.root / "alerts").touch()
+    ctl(one, "cluster", "update", f"--alert-command=cat >> {alerts}")
+    shop.run(shop.commands)
+    with RealNode("--hostname=two") as two:
+        two.root.chmod(0o711)
+        join(two, one)
+        with shop.client.writing():
+            shop.client.wait_served()
+            rename(one, shop)
+            restore_older_backup(one, shop)
+        ctl(one, "service", "run", "shop_backup")
+        wipe_disk(two, shop, alerts)
+        ctl(one, "service", "run", "shop_backup")
+        return_after_removal(one, two, shop)
+
+
+def rename(one, shop):
+    shop.run("sed -i s/web:/site:/ compose.yml; swarmctl stack deploy --prune -c compose.yml shop")
+    shop.client.wait_served()
+    for old, new in (("shop", "store"), ("store", "shop")):
+        ctl(one, "stack", "rm", old)
+        deploy = ("stack", "deploy", "-c", f"{shop.path}/compose.yml", new)
+        follow(one, refusal(one, *deploy), "swarmctl data rename")
+        ctl(one, *deploy)
+        shop.client.wait_served()
+
+
+def restore_older_backup(one, shop):
+    restore = back_up(one)
+    follow(one, ctl(one, "data", "move", "shop_app", "two"), "swarmctl data rm")
+    shop.client.wait_served()
+    swarmd(one, "stop", "--tasks")
+    swarmd(one, *restore)
+    one.start()
+    error = shop.wait_error("the newest copy is on two")
+    assert listed(one, "shop_app")["two"] == "newest"
+    follow(one, error, "swarmctl data move --no-copy")
+    shop.client.wait_served()
+
+
+def wipe_disk(two, shop, alerts):
+    two.kill_all()
+    shutil.rmtree(directory(two, "shop_app").parents[1])
+    with shop.client.writing():
+        two.start()
+        shop.wait_error("is missing on two")
+        wait(lambda: "is missing on two" in alerts.read_text(), "the alert", 120)
+        shop.restore("two")
+        shop.client.wait_served()
+
+
+def return_after_removal(one, two, shop):
+    two.kill_all()
+    ctl(one, "node", "rm", "--force", "two")
+    shop.restore("one")
+    with shop.client.writing():
+        shop.client.wait_served()
+        swarmd(one, "stop")
+        two.spawn()
+        wait(two.task_processes, "a restart without a manager")
+        one.start()
+        wait(lambda: any(two.state_dir.glob("worker/removed-*")), "the refusal")
+        wait(lambda: not two.task_processes(), "the stop of the old tasks")
+        shop.client.wait_served()
