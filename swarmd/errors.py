@@ -165,5 +165,9 @@ class CannotBootError(SwarmError):
     status = Status.FAILED_PRECONDITION
 
 
+class NodeRemovedError(CannotBootError):
+    """The cluster refuses this manager. A node with tasks stays up for its agent to stop them."""
+
+
 class NeedsRepairError(CannotBootError):
     """The process cannot start until its host is repaired. A node with tasks waits for that."""

@@ -268,10 +268,19 @@ def test_manager_leaves_and_is_removed(managers: DocumentedCluster) -> None:
 
 def test_lost_manager_is_removed(managers: DocumentedCluster) -> None:
     one, _, three = managers.nodes
+    flags = ("--name=db", "--data-directory", "--constraint=node.hostname==three")
+    db = one.ctl("service", "create", *flags, "--update-monitor=1ms", "host", "sleep", "999")
+    (task_id,) = one.running(db.stdout.split()[0])
     three.kill_all()
-    shutil.rmtree(three.state_dir)
     one.run_documented("swarmctl node demote NODE", NODE="three")
     one.run_documented("swarmctl node rm --force NODE", NODE="three")
+    assert 0 == one.ctl("service", "rm", "db").returncode
+
+    three.spawn()  # The host was not lost after all.
+    wait(lambda: any(three.state_dir.glob("worker/removed-*")), "the refusal")
+    wait(lambda: task_id not in three.task_processes().values(), "the stop of the database")
+    three.kill_all()
+    shutil.rmtree(three.state_dir)
     assert 2 == len(managers.node_rows())
     join(three, one)
 

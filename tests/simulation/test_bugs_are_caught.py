@@ -20,7 +20,7 @@ from swarmd.api.networking import endpoints
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import deployments, revisions
 from swarmd.api.task_labels import StartReason, TaskLabel
-from swarmd.store import WriteTx, by
+from swarmd.store import WriteTx, by, takeover
 from workers.agent.calls import data as data_calls
 from workers.agent.data.directories import Directory
 from workers.agent.executors.path_calls import TaskCalls
@@ -605,6 +605,16 @@ def copy_of_a_running_replica(patch):
 @caught_by("data", "data", "tasks", "alike", seed=36, services=1)
 def return_to_the_source_after_a_start_on_the_target(patch):
     patch.setattr(move_steps, "_may_have_run", lambda *_: False)
+
+
+@caught_by("data", "data", seed=0, services=1)
+def wiped_directory_that_is_created_again(patch):
+    patch.setattr(Directory, "_find_loss", lambda *_: "")
+
+
+@caught_by("data", "data", seed=0, services=1)
+def restored_cluster_that_trusts_its_backup(patch):
+    patch.setattr(takeover, "_distrust_data", lambda *_: None)
 
 
 @caught_by("data-kept", "data", seed=0, services=1)

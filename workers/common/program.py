@@ -28,6 +28,7 @@ from swarmd.errors import (
     CorruptStateError,
     ExitStatus,
     NeedsRepairError,
+    NodeRemovedError,
     ResourceExhaustedError,
     SwarmError,
 )
@@ -231,7 +232,9 @@ def _find_permanent_error(error: BaseException) -> BaseException | None:
 
 
 def _is_transient(error: BaseException | None) -> bool:
-    """Return whether the cause is the host or a state file, which can be repaired meanwhile."""
+    """Return whether the node should stay up, as while the host or a state file is repaired."""
+    if isinstance(error, NodeRemovedError):
+        return True
     seen: set[int] = set()
     while error is not None and id(error) not in seen:
         seen.add(id(error))

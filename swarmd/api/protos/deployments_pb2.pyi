@@ -286,6 +286,7 @@ class Deployment(_message.Message):
     ENDING_FIELD_NUMBER: _builtins.int
     IS_CERTIFICATE_FIELD_NUMBER: _builtins.int
     SCOPE_FIELD_NUMBER: _builtins.int
+    NEW_DATA_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     sequence: _builtins.int
     """Orders deployments, even if the clock is set back."""
@@ -341,6 +342,10 @@ class Deployment(_message.Message):
     def scope(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """For a stop, start or restart: the stacks of its services, with "" for those that have none."""
 
+    @_builtins.property
+    def new_data(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The data directories that start empty."""
+
     def __init__(
         self,
         *,
@@ -370,10 +375,11 @@ class Deployment(_message.Message):
         ending: Global___Deployment.State.ValueType = ...,
         is_certificate: _builtins.bool = ...,
         scope: _abc.Iterable[_builtins.str] | None = ...,
+        new_data: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["checkpoint", b"checkpoint", "meta", b"meta", "origin", b"origin", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cause", b"cause", "checkpoint", b"checkpoint", "created_id", b"created_id", "created_name", b"created_name", "detached", b"detached", "ending", b"ending", "failures", b"failures", "id", b"id", "interrupted", b"interrupted", "is_certificate", b"is_certificate", "locks", b"locks", "members", b"members", "meta", b"meta", "origin", b"origin", "restored", b"restored", "revision", b"revision", "rollback_members", b"rollback_members", "rollback_on_failure", b"rollback_on_failure", "scope", b"scope", "sequence", b"sequence", "since", b"since", "state", b"state", "subject", b"subject", "timeout_seconds", b"timeout_seconds", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cause", b"cause", "checkpoint", b"checkpoint", "created_id", b"created_id", "created_name", b"created_name", "detached", b"detached", "ending", b"ending", "failures", b"failures", "id", b"id", "interrupted", b"interrupted", "is_certificate", b"is_certificate", "locks", b"locks", "members", b"members", "meta", b"meta", "new_data", b"new_data", "origin", b"origin", "restored", b"restored", "revision", b"revision", "rollback_members", b"rollback_members", "rollback_on_failure", b"rollback_on_failure", "scope", b"scope", "sequence", b"sequence", "since", b"since", "state", b"state", "subject", b"subject", "timeout_seconds", b"timeout_seconds", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -782,7 +782,8 @@ class GetPreviewResponse(_message.Message):
 
     OUTDATED_TASK_IDS_FIELD_NUMBER: _builtins.int
     DATA_NOTICES_FIELD_NUMBER: _builtins.int
-    DIRECTORY_NOTICES_FIELD_NUMBER: _builtins.int
+    WARNINGS_FIELD_NUMBER: _builtins.int
+    NEW_DATA_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def outdated_task_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The running tasks that do not match the new specs."""
@@ -792,19 +793,22 @@ class GetPreviewResponse(_message.Message):
         """The local data that the replacements of those tasks would lack, by task ID."""
 
     @_builtins.property
-    def directory_notices(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The data directories that would start empty or stay behind."""
+    def warnings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """As in Deployment."""
 
+    @_builtins.property
+    def new_data(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
         outdated_task_ids: _abc.Iterable[_builtins.str] | None = ...,
         data_notices: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
-        directory_notices: _abc.Iterable[_builtins.str] | None = ...,
+        warnings: _abc.Iterable[_builtins.str] | None = ...,
+        new_data: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["data_notices", b"data_notices", "directory_notices", b"directory_notices", "outdated_task_ids", b"outdated_task_ids"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data_notices", b"data_notices", "new_data", b"new_data", "outdated_task_ids", b"outdated_task_ids", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -141,6 +141,14 @@ def _awaits_dependency(replica: Replica) -> bool:
     return bool(replica.slot.facts.wait) and _is_held(replica) and not is_restart
 
 
+def _awaits_port(replica: Replica) -> bool:
+    if not (replica.is_serving and TaskCondition.PORT_PENDING.holds(replica.status)):
+        return False
+    facts = replica.slot.facts  # An update may have removed the port before the task started.
+    ports = facts.service.spec.endpoint.ports
+    return facts.is_local or any(port.publish_mode == port.INGRESS for port in ports)
+
+
 def _describe_backoff(replica: Replica) -> str:
     attempt = TaskLabel.RESTART_ATTEMPT.read(replica.task)
     delay = TaskLabel.RESTART_DELAY.read(replica.task)
@@ -241,7 +249,7 @@ RULES: Final[tuple[Rule, ...]] = (
     ),
     Rule(
         "It has started, but its published port does not forward yet",
-        lambda r: r.is_serving and TaskCondition.PORT_PENDING.holds(r.status),
+        _awaits_port,
         State.STARTING,
         cause=Cause.PORT_PENDING,
     ),

@@ -72,8 +72,9 @@ class Log:
 
 
 def _events(deployment: Deployment, *, is_daily: bool) -> Iterator[_Event]:
-    for warning in deployment.warnings:
-        yield _Event(f"Warning: {warning}")
+    yield from (_Event(f"Warning: {warning}") for warning in deployment.warnings)
+    for name in deployment.new_data:
+        yield _Event(f"Creating empty data directory {name}", is_change=True)
     if deployment.created_id:
         names = [member.name for member in deployment.members]
         users = ", ".join(names + ["the proxy"] * deployment.is_certificate) or "no service yet"
@@ -236,6 +237,7 @@ def to_fields(deployment: Deployment) -> dict[str, Any]:
             for item in deployment.failures
         ],
         "Warnings": list(deployment.warnings),
+        "NewData": list(deployment.new_data),
         "Advice": list(recovery_commands(deployment)),
     }
 

@@ -124,3 +124,18 @@ def test_container_runs_as_the_granted_user_id():
         for line in ("Uid:\t1234\t1234", "Gid:\t1234\t1234", "NoNewPrivs:\t1", f"CapEff:\t{0:016}"):
             assert line in status
         remove_task_files(StateDir(node.state_dir))
+
+
+def test_deployer_lists_and_deletes_only_its_own_data(node, deployer, project):
+    path = project / "shop.yml"
+    path.write_text(path.read_text().replace("data_directory: true", "data_name: files"))
+    ctl(node, "stack", "deploy", "--detach", "-c", str(path), "wiki")
+    deployer.output("stack", "deploy", "--empty-data", "-c", str(path), "shop")
+    deployer.output("data", "rename", "shop_files", "shop_old")
+
+    listing = deployer.output("data", "ls")
+    assert ("shop_old.1" in listing, "wiki" in listing) == (True, False)
+    deployer.output("stack", "rm", "--delete-data", "shop")
+
+    listing = ctl(node, "data", "ls")
+    assert ("shop" in listing, "wiki_files.1" in listing) == (False, True)

@@ -39,7 +39,7 @@ def deploy(node, stack, *flags, status=0, **services):
 
 def test_renamed_service_gets_its_data_and_a_rollback_does_not_start_empty(one):
     for flags in (["--dry-run"], []):
-        assert "a_db.1 is new, and starts empty" in deploy(one, "a", *flags, db=program("a"))
+        assert "empty data directory a_db.1" in deploy(one, "a", *flags, db=program("a"))
     for flags in (["--dry-run"], ["--dry-run", "--prune"], [], ["--prune"]):
         error = deploy(one, "a", *flags, status=1, mysql=program("b"))
         assert "swarmctl data rename a_db.1 a_mysql.1" in error
@@ -64,7 +64,9 @@ def test_renamed_service_gets_its_data_and_a_rollback_does_not_start_empty(one):
 
 def test_renamed_stack_is_stopped_but_a_preview_or_another_program_is_not(one):
     deploy(one, "pr-1", db=program("c"))
-    assert "starts empty" in deploy(one, "staging", "--dry-run", db=program("c"))
+    assert "does not get the data of pr-1_db.1" in deploy(
+        one, "staging", "--dry-run", db=program("c")
+    )
     ctl(one, "stack", "rm", "--detach=false", "pr-1")
 
     deploy(one, "pr-2", "--dry-run", db=program("c"))

@@ -8,7 +8,6 @@ from tests.integration.data.cluster import (
     directory,
     listed,
     refusal,
-    swarmd,
     wait_error,
     wait_starts,
 )
@@ -78,10 +77,9 @@ def test_removed_node_stops_only_replicas_with_data_and_remembers_it(one, two):
     flags = ("--name=web", "--constraint=node.hostname==two", "--update-monitor=1ms")
     web = ctl(one, "service", "create", *flags, "host", "sleep", "999").split()[0]
     pids = set(one.running(web).values())
-    swarmd(two, "stop")
+
     ctl(one, "node", "rm", "--force", "two")
 
-    two.spawn()
     wait(lambda: set(two.task_processes()) == pids, "the stop of db")
     wait(lambda: any(two.state_dir.glob("worker/removed-*")), "the marker")
     one.kill_all()

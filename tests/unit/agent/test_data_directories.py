@@ -4,8 +4,10 @@ import asyncio
 import os
 import shutil
 import threading
+from random import Random
 from types import SimpleNamespace
 
+import psutil
 import pytest
 
 from swarmd.api.protos.data_pb2 import DataCall
@@ -122,3 +124,28 @@ def test_checksum_detects_a_difference(tmp_path, damage):
     damage(copy / "base/table")
 
     assert checksum_of(copy) != checksum_of(tmp_path / "source")
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_holes_count_as_zeros(tmp_path, seed):
+    rng, path = Random(seed), tmp_path / "file"
+    with path.open("wb") as file:
+        for _ in range(seed):
+            file.seek(rng.randrange(4 << 20))
+            file.write(rng.randbytes(rng.randrange(300_000)))
+        file.truncate(rng.randrange(3 << 20, 6 << 20))
+    sparse = checksum_of(tmp_path)
+
+    path.write_bytes(path.read_bytes())
+
+    assert checksum_of(tmp_path) == sparse
+
+
+def test_holes_are_not_read(tmp_path):
+    (tmp_path / "file").write_text("rows")
+    os.truncate(tmp_path / "file", 1 << 30)
+    before = psutil.Process().io_counters().read_chars
+
+    checksum_of(tmp_path)
+
+    assert psutil.Process().io_counters().read_chars - before < 16 << 20

@@ -55,9 +55,10 @@ def clean_exits(*ages, **fields):
     return exits(*ages, state=S.COMPLETE, **fields)
 
 
-def web(replicas=1, restart=None, options=None, update=None):
+def web(replicas=1, restart=None, options=None, update=None, ports=()):
     spec = api.TaskSpec(container={"image": "host", "command": ["web"]}, restart=restart)
     service = builders.service("web", replicas=replicas, labels=options, task_spec=spec)
+    service.spec.endpoint.ports.extend(api.PortConfig(target_port=port) for port in ports)
     if update:
         service.update_status.state, service.update_status.message = update, "its message"
     return service
@@ -242,7 +243,8 @@ CASES = {
         web(), [up(err="kept on box")], "unreachable: kept on box", is_node_down=True
     ),
     "port is taken": Case(web(), [up(err=TAKEN)], f"unreachable: {TAKEN}", "failed"),
-    "port is not open": Case(web(), [up(message=UNOPENED)], f"starting: {UNOPENED}"),
+    "port was removed": Case(web(), [up(message=UNOPENED)], "running", "converged"),
+    "port is not open": Case(web(ports=[80]), [up(message=UNOPENED)], f"starting: {UNOPENED}"),
     "no room": Case(
         web(), [Run(S.PENDING, err="no suitable node", node="")], "pending: no suitable node"
     ),

@@ -28,7 +28,7 @@ _MAKE_ROOM: Final = "free some space, or choose another node"
 class Transfer(Protocol):
     """The functions of `transfer`, which the simulation replaces."""
 
-    async def measure(self, path: Path) -> int: ...
+    async def measure(self, path: Path) -> tuple[int, int]: ...
     async def send(self, path: Path, stream: NodeStream, *, numeric_owners: bool) -> None: ...
     async def receive(self, path: Path, stream: NodeStream) -> None: ...
 
@@ -91,11 +91,8 @@ class DataHandler:
                 stamp = await asyncio.to_thread(directory.stamps.latest)
                 await stream.send(DataDirectory(stamp=stamp).SerializeToString())
             case DataCall.RENAME:
-                target = Directory(self._reporter.dirs, call.successor)
                 await self._require_current(directory, call)
-                await asyncio.to_thread(self._require_room, target, 0)
-                self._require_unused(target)
-                await asyncio.to_thread(_rename, directory, target)
+                await self._rename(directory, Directory(self._reporter.dirs, call.successor))
             case DataCall.REMOVE:
                 self._require_unused(directory)
                 deletion = self._deletions[call.replica].start(asyncio.to_thread(directory.remove))
@@ -108,6 +105,14 @@ class DataHandler:
         await asyncio.to_thread(self._require_room, directory, 0)
         self._require_unused(directory)
         await asyncio.to_thread(directory.create)
+
+    async def _rename(self, directory: Directory, target: Directory) -> None:
+        if self._locks[target.replica].locked() or await asyncio.to_thread(target.partial.exists):
+            raise FailedPreconditionError(f"{target.path} is being copied or deleted: try again")
+        async with self._locks[target.replica]:
+            await asyncio.to_thread(self._require_room, target, 0)
+            self._require_unused(target)
+            await asyncio.to_thread(_rename, directory, target)
 
     async def _require_current(self, directory: Directory, call: DataCall) -> None:
         self._require_unused(directory)
@@ -143,7 +148,8 @@ class DataHandler:
 async def _measure(tools: Transfer, directory: Directory) -> DataDirectory:
     if not await asyncio.to_thread(directory.path.is_dir):
         raise NotFoundError("directory", str(directory.path))
-    return DataDirectory(path=str(directory.path), bytes=await tools.measure(directory.path))
+    size, changed_at = await tools.measure(directory.path)
+    return DataDirectory(path=str(directory.path), bytes=size, stamp=DataStamp(used_at=changed_at))
 
 
 async def _receive(

@@ -24,10 +24,11 @@ _TAR: Final = ("tar", "--file=-", "--blocking-factor=256", "--acls", "--xattrs",
 _MAX_ERROR_BYTES: Final = 500
 
 
-async def measure(path: Path) -> int:
-    """Return the disk usage. Files may disappear while they are counted, which is not an error."""
-    output = await _output("du", "--summarize", "--block-size=1", f"{path}/.", check=False)
-    return int(output.partition(b"\t")[0] or 0)
+async def measure(path: Path) -> tuple[int, int]:
+    """Return the disk usage and the time of the last change. Files may disappear meanwhile."""
+    flags = ("--summarize", "--block-size=1", "--time", "--time-style=+%s")
+    size, changed_at, *_ = (await _output("du", *flags, f"{path}/.", check=False) or b"0 0").split()
+    return int(size), max(0, int(changed_at))
 
 
 async def send(path: Path, stream: NodeStream, *, numeric_owners: bool) -> None:

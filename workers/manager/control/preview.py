@@ -28,10 +28,10 @@ async def find_outdated_tasks(
 ) -> GetPreviewResponse:
     """Return the tasks that the changes would replace, and the data that would stay behind."""
     outdated: dict[str, str] = {}
-    directories: list[str] = []
+    response = GetPreviewResponse()
 
     def try_changes(tx: WriteTx) -> NoReturn:
-        directories.extend(_check_data(tx, request, note.origin))
+        _check_data(tx, request, note.origin).report(response)
         for service_id in request.removed_service_ids:
             tx.services.delete(service_id)
         for spec in request.specs:
@@ -45,19 +45,21 @@ async def find_outdated_tasks(
         await store.update(try_changes)
     except _Abandon:
         notices = {task_id: notice for task_id, notice in outdated.items() if notice}
-        return GetPreviewResponse(
-            outdated_task_ids=list(outdated), data_notices=notices, directory_notices=directories
-        )
+        response.outdated_task_ids.extend(outdated)
+        response.data_notices.update(notices)
+        return response
 
 
-def _check_data(tx: WriteTx, request: GetPreviewRequest, origin: api.Service.Origin) -> list[str]:
+def _check_data(tx: WriteTx, request: GetPreviewRequest, origin: api.Service.Origin) -> DataChanges:
     dropped = map(tx.services.get, (*request.removed_service_ids, *request.omitted_service_ids))
     existing = list(filter(None, dropped))
     for spec in request.specs:
         existing += tx.services.find(by.name(spec.annotations.name))
-    data = DataChanges(tx, request.specs, existing, is_pruned=not request.omitted_service_ids)
-    data.check(origin, allows_empty=request.empty_data)
-    return data.notices()
+    data = DataChanges(
+        tx, request.specs, existing, origin, is_pruned=not request.omitted_service_ids
+    )
+    data.check(allows_empty=request.empty_data)
+    return data
 
 
 def _try_spec(

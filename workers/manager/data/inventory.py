@@ -195,10 +195,8 @@ def forget(tx: WriteTx, replica: str, node_id: str) -> None:
     record = data_records.edit(tx, replica)
     if record.home.node_id == node_id and data_records.users(tx, replica, node_id):
         return  # It was deployed during the deletion, and has a new directory there.
-    is_last = all(copy.node_id == node_id for copy in data_records.candidates(record))
-    for former in tx.data.find() if is_last else ():
-        if data_records.new_name(tx, former) == replica:
-            forget(tx, former.id, former.home.node_id)
+    if record.home.node_id == node_id and record.home.stamp.id:
+        _forget_former_names(tx, record)
     _drop(record, {node_id})
     _clear_home(record, node_id)
     if node_id in record.superseded:
@@ -206,3 +204,14 @@ def forget(tx: WriteTx, replica: str, node_id: str) -> None:
     if (pin := affinity.pin_of(tx, replica)) and pin.node_id == node_id:
         tx.pins.delete(pin.id)
     data_records.save(tx, record)
+
+
+def _forget_former_names(tx: WriteTx, record: ReplicaData) -> None:
+    for other in tx.data.find():
+        is_same = other.id != record.id and other.home.stamp.id == record.home.stamp.id
+        if is_same and not (
+            data_records.candidates(other) or data_records.services_of(tx, other.id)
+        ):
+            former = data_records.edit(tx, other.id)
+            _clear_home(former, former.home.node_id)
+            data_records.save(tx, former)

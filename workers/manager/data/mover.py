@@ -134,7 +134,7 @@ class DataMover:
             await self._client.copy(move, send, lambda size: self.copied.update({move.id: size}))
         finally:
             del self.copied[move.id]
-        if replicas.has_stamps(self._store.view(), source_id):
+        if replicas.can_fence(self._store.view(), source_id):
             await self._step(record, move_steps.fence)
             if _continues(self._get(record.id), record):
                 mark = _request(record, DataCall.MARK_STALE, successor=move.target.hostname)

@@ -78,10 +78,13 @@ def switch(tx: WriteTx, record: ReplicaData, node_id: str, clock: Clock, rng: Ra
 
 
 def has_stamps(tx: ReadTx, node_id: str) -> bool:
-    """Return whether the node, and any manager that may have to activate it, supports stamps."""
-    node, managers = tx.nodes.get(node_id), tx.nodes.find(by.role(api.NodeRole.MANAGER))
-    is_supported = node is not None and kinds.reads(node, replica_data.FEATURE)
-    return is_supported and not kinds.unaware(replica_data.FEATURE, managers)
+    return kinds.reads(tx.nodes.get(node_id) or api.Node(), replica_data.FEATURE)
+
+
+def can_fence(tx: ReadTx, node_id: str) -> bool:
+    """Return whether any leader could activate the node's copy again."""
+    managers = tx.nodes.find(by.role(api.NodeRole.MANAGER))
+    return has_stamps(tx, node_id) and not kinds.unaware(replica_data.FEATURE, managers)
 
 
 def next_stamp(tx: ReadTx, record: ReplicaData, clock: Clock, rng: Random) -> DataStamp:

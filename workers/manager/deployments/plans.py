@@ -187,9 +187,10 @@ class Plan:
         self._protect(self._running_migrations())
 
     def _check_data(self, existing: list[api.Service]) -> None:
-        data = DataChanges(self.tx, self.specs.values(), existing, is_pruned=self.request.prune)
-        data.check(self.deployment.origin, allows_empty=self.request.empty_data)
-        self.deployment.warnings.extend(data.notices())
+        specs, origin = self.specs.values(), self.deployment.origin
+        data = DataChanges(self.tx, specs, existing, origin, is_pruned=self.request.prune)
+        data.check(allows_empty=self.request.empty_data)
+        data.report(self.deployment)
 
     def _plan_update(self, service: api.Service) -> None:
         name, spec = service.spec.annotations.name, api.ServiceSpec()
@@ -300,7 +301,7 @@ class Plan:
         before = stack_history.list_services(tx, history.name)
         deployment.members.extend(changes.restore_stack(tx, history, target, note, self.rng))
         restored = (item.spec for item in stack_history.list_services(tx, history.name))
-        deployment.warnings.extend(DataChanges(tx, restored, before, is_pruned=True).notices())
+        DataChanges(tx, restored, before, deployment.origin, is_pruned=True).report(deployment)
         deployment.restored = revision.number
         outcomes.report_secrets(tx, deployment, revision)
         outcomes.mark_attempt(tx, deployment.subject, failed=follows_failure)

@@ -8,12 +8,14 @@ from swarmd import api
 from swarmd.api import grants, labels, services
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.data_pb2 import ReplicaData
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.revisions_pb2 import GetPreviewResponse
 from swarmd.api.runtime import images, replica_data
 from swarmd.errors import FailedPreconditionError
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.placement import data_records
 
-_MAX_LINES: Final = 50
+_MAX_COMPARED: Final = 100  # new directories, each of which is compared with all records
 
 
 class DataChanges:
@@ -24,10 +26,12 @@ class DataChanges:
         tx: WriteTx,
         specs: Iterable[api.ServiceSpec],
         existing: Sequence[api.Service],
+        origin: api.Service.Origin,
         *,
         is_pruned: bool,
     ) -> None:
         self._tx = tx
+        self._origin = origin
         self._specs = {spec.annotations.name: spec for spec in specs}
         self._old = {item.spec.annotations.name: item.spec for item in existing}
         dropped = (spec for name, spec in self._old.items() if name not in self._specs)
@@ -44,25 +48,35 @@ class DataChanges:
             if name not in self._after and self._hosts(name) and not self._has_other_user(name)
         ]
 
-    def notices(self) -> list[str]:
-        """Return a line for each directory, and for each service whose files are split."""
+    def report(self, result: Deployment | GetPreviewResponse) -> None:
+        """Add the new directories, and warnings about the data that is not used."""
         lines = [
             f"data directory {name} stays behind on {self._hosts(name)}"
             for name in self._left
             if name not in self._kept
         ]
-        lines += map(self._describe_new, self._created)
-        if len(lines) > _MAX_LINES:
-            lines[_MAX_LINES:] = [f"{len(lines) - _MAX_LINES} more data directories change"]
+        for name in self._created:
+            if other := self._new_name(name):
+                lines.append(
+                    f"{name} waits for its data: run `swarmctl data rename {other} {name}`"
+                )
+            else:
+                result.new_data.append(name)
+        lines += (
+            f"{new} does not get the data of {old.id} on {self._hosts(old.id)}; if the stack was"
+            " renamed, see `swarmctl data rename --help`"
+            for old, new in self._pairs()
+            if self._is_namesake(old, new) and (self._has_program(old, new) or self._is_orphan(old))
+        )
         for name, spec in self._specs.items():
             lines += replica_data.scaling_warnings(self._old.get(name, api.ServiceSpec()), spec)
-        return lines
+        result.warnings.extend(lines)
 
-    def check(self, origin: api.Service.Origin, *, allows_empty: bool) -> None:
+    def check(self, *, allows_empty: bool) -> None:
         """Raise FailedPreconditionError if the change looks like a rename that forgets the data."""
         if allows_empty:
             self._release_old_names()
-        elif pairs := list(self._renames(origin)):
+        elif pairs := list(self._renames()):
             old = ", ".join(f"{name} on {self._hosts(name)}" for name, _ in pairs)
             commands = "".join(f"\n  {line}" for pair in pairs for line in self._commands(*pair))
             raise FailedPreconditionError(
@@ -81,63 +95,68 @@ class DataChanges:
 
     def _release_old_names(self) -> None:
         """Let a name whose data was renamed start empty."""
-        tx = self._tx
-        for name in filter(tx.data.get, self._created):
-            if data_records.new_name(tx, record := data_records.edit(tx, name)):
-                record.ClearField("home")
-                record.ClearField("move")
-                data_records.save(tx, record)
-
-    def _describe_new(self, name: str) -> str:
-        if other := data_records.new_name(self._tx, self._tx.data.get(name) or ReplicaData()):
-            return f"{name} waits for its data: run `swarmctl data rename {other} {name}`"
-        return f"data directory {name} is new, and starts empty"
+        for name in filter(self._new_name, self._created):
+            record = data_records.edit(self._tx, name)
+            record.ClearField("home")
+            record.ClearField("move")
+            data_records.save(self._tx, record)
 
     def _commands(self, old: str, new: str) -> Iterator[str]:
         for service in filter(services.is_per_node, data_records.services_of(self._tx, old)):
             yield f"swarmctl service stop {service.spec.annotations.name}"
         yield f"swarmctl data rename {old} {new}"
 
-    def _renames(self, origin: api.Service.Origin) -> Iterator[tuple[str, str]]:
-        """Pair each new directory with the one that it most likely replaces. Scaling has none."""
-        before, after = ({*map(_base, names)} for names in (self._before, self._after))
-        created = [name for name in self._created if _base(name) not in before]
-        left = {name for name in self._left if _base(name) not in after}
-        records = self._tx.data.find() if created else ()
-        choices = [
-            (
-                not self._has_program(old, new),
-                old.id not in left,
-                _slot(old.id) != _slot(new),
-                old.id,
-                new,
+    def _pairs(self) -> Iterator[tuple[ReplicaData, str]]:
+        """Combine the caller's other data with each new directory that is not due to scaling."""
+        known, origin = set(map(_base, self._before)), self._origin
+        created = [name for name in self._created if _base(name) not in known][:_MAX_COMPARED]
+        held = list(filter(None, map(self._tx.grants.get, origin.grant_ids)))
+        in_use = set(map(_base, self._after))
+        for old in self._tx.data.find() if created else ():
+            is_own = not origin.limited or grants.select(
+                held, Grant.DEPLOYER, data_records.stack_of(old)
             )
-            for old in records
-            if old.id not in self._after and self._hosts(old.id)
-            for new in created[:_MAX_LINES]
-            if old.id in left or self._is_predecessor(old, new, origin)
-        ]
-        paired: set[str] = set()
-        for *_, old_name, new in sorted(choices):
-            if paired.isdisjoint((old_name, new)):
-                paired.update((old_name, new))
-                yield old_name, new
+            if is_own and _base(old.id) not in in_use and self._hosts(old.id):
+                yield from ((old, new) for new in created)
 
-    def _is_predecessor(self, old: ReplicaData, new: str, origin: api.Service.Origin) -> bool:
-        """Return whether the data had the new name, or is that of the same, removed program."""
-        tx, old_stack = self._tx, data_records.stack_of(old)
-        held = filter(None, map(tx.grants.get, origin.grant_ids))
-        if origin.limited and not grants.select(held, Grant.DEPLOYER, old_stack):
-            return False
-        if (former := tx.data.get(new)) and data_records.new_name(tx, former) == old.id:
+    def _renames(self) -> Iterator[tuple[str, str]]:
+        """Pair each new directory with the one that it most likely replaces."""
+
+        def unlikeness(pair: tuple[ReplicaData, str]) -> tuple[object, ...]:
+            old, new = pair
+            is_other_slot = _slot(old.id) != _slot(new)
+            return not self._has_program(old, new), old.id not in self._left, is_other_slot, old.id
+
+        paired: set[str] = set()
+        for old, new in sorted(
+            (p for p in self._pairs() if self._is_predecessor(*p)), key=unlikeness
+        ):
+            if paired.isdisjoint((old.id, new)):
+                paired.update((old.id, new))
+                yield old.id, new
+
+    def _is_predecessor(self, old: ReplicaData, new: str) -> bool:
+        """Return whether the data is left now, had the new name, or is of the same program."""
+        if old.id in self._left or self._new_name(new) == old.id:
             return True
-        if not self._has_program(old, new) or data_records.services_of(tx, old.id):
-            return False
-        stack = self._after[new].annotations.labels.get(labels.STACK, "")
-        if stack == old_stack:
-            return _slot(old.id) == _slot(new)
+        is_sibling = (data_records.stack_of(old), _slot(old.id)) == (self._stack(new), _slot(new))
+        is_same = self._has_program(old, new) and self._is_orphan(old)
+        return is_same and (is_sibling or self._is_namesake(old, new))
+
+    def _is_namesake(self, old: ReplicaData, new: str) -> bool:
+        """Return whether the names differ only in their stacks, which are not previews."""
+        old_stack, stack = data_records.stack_of(old), self._stack(new)
         has_same_key = old.id.removeprefix(old_stack) == new.removeprefix(stack)
-        return has_same_key and not _are_previews(tx, stack, old_stack)
+        return has_same_key and not _are_previews(self._tx, stack, old_stack)
+
+    def _is_orphan(self, record: ReplicaData) -> bool:
+        return not data_records.services_of(self._tx, record.id)
+
+    def _stack(self, new: str) -> str:
+        return self._after[new].annotations.labels.get(labels.STACK, "")
+
+    def _new_name(self, name: str) -> str:
+        return data_records.new_name(self._tx, self._tx.data.get(name) or ReplicaData())
 
     def _has_program(self, old: ReplicaData, new: str) -> bool:
         return data_records.program_of(self._after[new]) in old.programs

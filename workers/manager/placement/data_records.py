@@ -121,14 +121,20 @@ def edit(tx: WriteTx, replica: str) -> ReplicaData:
     """Return a mutable copy of the replica's record, or a new one."""
     if tx.data.get(replica) is None:
         return ReplicaData(id=replica)
-    return tx.data.copy(replica)
+    record = tx.data.copy(replica)
+    if record.format < FORMAT and any(
+        copy.node_id == record.home.node_id for copy in record.copies
+    ):
+        record.home.stamp.filled = True  # Format 1 lists only the copies that have files.
+    return record
 
 
 def save(tx: WriteTx, record: ReplicaData) -> None:
     """Store a record if it has changed, and delete one that has no directory left."""
     stored, record.format = tx.data.get(record.id), FORMAT
     if specs := [service.spec for service in services_of(tx, record.id)]:
-        record.stack = specs[0].annotations.labels.get(labels.STACK, "")
+        stacks = (spec.annotations.labels.get(labels.STACK, "") for spec in specs)
+        record.stack = max(stacks, key=lambda stack: record.id.startswith(f"{stack}_"))
         record.programs[:] = sorted(set(map(program_of, specs)))
     if not (record.copies or record.home.node_id or record.move.state):
         if stored is not None:

@@ -14,6 +14,7 @@ from swarmd.clock import Clock
 from swarmd.errors import (
     CannotBootError,
     FailedPreconditionError,
+    NodeRemovedError,
     NotFoundError,
     PermissionDeniedError,
     SwarmError,
@@ -129,7 +130,8 @@ def _translate_error(error: SwarmError, certificates: NodeCertificates) -> Swarm
     if not isinstance(error, PermissionDeniedError | NotFoundError):
         return error
     identity = certificates.identity
-    return CannotBootError(
+    kind = NodeRemovedError if isinstance(error, PermissionDeniedError) else CannotBootError
+    return kind(
         f"node {identity.node_id} is no longer part of cluster {identity.cluster_id} ({error}):"
         " run `swarmd leave --force` on this host, then `swarmd join` with a token"
     )

@@ -33,8 +33,8 @@ def write(directory: Path, content: bytes) -> None:
 class SimulatedTransfer:
     """Copies the only file of a directory. It verifies nothing, so a late write is lost."""
 
-    async def measure(self, path: Path) -> int:
-        return len(read(path))
+    async def measure(self, path: Path) -> tuple[int, int]:
+        return len(read(path)), 0
 
     async def send(self, path: Path, stream: NodeStream, *, numeric_owners: bool) -> None:
         if content := read(path):

@@ -86,7 +86,8 @@ async def describe_deployment(
                 for task in all_tasks
                 if task.id in preview.data_notices and task.service_id == current.id
             )
-    return lines + [f"Warning: {notice}" for notice in preview.directory_notices]
+    lines += (f"Would create empty data directory {name}" for name in preview.new_data)
+    return lines + [f"Warning: {warning}" for warning in preview.warnings]
 
 
 async def list_differences(

@@ -2,7 +2,7 @@
 
 from random import Random
 
-from swarmd.api.protos.data_pb2 import DataMove, MoveDataRequest, ReportDataRequest
+from swarmd.api.protos.data_pb2 import DataCopy, DataMove, MoveDataRequest, ReportDataRequest
 from tests.unit.manager.orchestrators.scheduled_cluster import service
 from workers.manager.data import inventory, move_steps
 from workers.manager.placement import data_records
@@ -20,8 +20,11 @@ async def write(cluster, function, *args, **kwargs):
     await cluster.settle()
 
 
-async def report(cluster, node_id, *, stale=False, first=True, present=True):
+async def report(cluster, node_id, *, stale=False, first=True, present=True, **stamp):
     request = ReportDataRequest(directories={"db.1": stale} if present else {}, is_first=first)
+    if stamp:
+        details = {"id": "db", "generation": 1, "used_at": 100, "filled": True} | stamp
+        request.copies["db.1"].CopyFrom(DataCopy(stale=stale, stamp=details))
     await write(cluster, inventory.apply_report, "db.1", node_id=node_id, report=request)
 
 
