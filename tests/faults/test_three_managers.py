@@ -272,6 +272,7 @@ def test_lost_manager_is_removed(managers: DocumentedCluster) -> None:
     db = one.ctl("service", "create", *flags, "--update-monitor=1ms", "host", "sleep", "999")
     (task_id,) = one.running(db.stdout.split()[0])
     three.kill_all()
+    wait(lambda: "unreachable" in one.ctl("node", "ls").stdout.lower(), "the loss of three")
     one.run_documented("swarmctl node demote NODE", NODE="three")
     one.run_documented("swarmctl node rm --force NODE", NODE="three")
     assert 0 == one.ctl("service", "rm", "db").returncode

@@ -88,3 +88,12 @@ def test_disk_that_is_not_mounted(node, other):
     follow(node, error, "swarmctl data move --empty", NODE="two")
     ctl(node, "service start disk")
     wait_starts(other, "disk", "two")
+
+
+def test_program_that_fails_on_the_target(node, other):
+    check = '--health-cmd=echo "$DATA_DIRECTORY" | grep -F ' + str(node.root)
+    create(node, "back", check, "--health-interval=200ms", "--health-retries=1", on="one")
+    follow(
+        node, refusal(node, "data move back.1 two"), "swarmctl data move --no-copy --allow-stale"
+    )
+    wait_starts(node, "back", "one", "one")

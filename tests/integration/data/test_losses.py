@@ -48,6 +48,7 @@ def test_files_are_restored_while_the_replica_is_stopped_or_waits(one):
     (path / "starts").unlink()
     ctl(one, "service", "start", "--detach", "db")
     wait_error(one, "db", "has been emptied on one")
+    assert "suitable node" not in ctl(one, "explain", "db")
     assert "has been emptied" in refusal(one, "exec", "--one-off", "db", "true")
     shutil.copy(saved / "starts", path)
     wait_error(one, "db", "may be incomplete")
@@ -89,3 +90,13 @@ def test_removed_node_stops_only_replicas_with_data_and_remembers_it(one, two):
     wait(lambda: "because this node was removed" in " ".join(two.swarmd("status").stdout.split()))
     assert not two.task_processes()
     wait_starts(two, "db", "two")
+
+
+def test_loss_under_a_running_task_sends_an_alert(one):
+    (alerts := one.root / "alerts").touch()
+    ctl(one, "cluster", "update", f"--alert-command=cat >> {alerts}")
+    create(one, "db")
+
+    shutil.rmtree(directory(one, "db"))
+
+    wait(lambda: "the files of db.1 are gone" in alerts.read_text(), "the alert", 100)

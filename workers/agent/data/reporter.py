@@ -11,6 +11,7 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.data_pb2 import ReportDataRequest
 from swarmd.api.protos.data_pb2_grpc import DataStub
 from swarmd.api.runtime import replica_data
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock
 from swarmd.concurrency import OwnedTasks, sleep_aligned, wait_any, wait_event
 from swarmd.errors import FailedPreconditionError, SwarmError, UnimplementedError
@@ -39,6 +40,7 @@ class DataReporter:
         self._users: dict[str, tuple[str, int]] = {}  # the directory and state of each started task
         self._used: set[str] = set()  # since the last scan
         self._awaits_files = False
+        self._losses = Failures("find the data of a running task", clock, ProblemKind.TASKS)
         self._has_changed = asyncio.Event()
 
     def observe(self, task: api.Task, status: api.TaskStatus) -> None:
@@ -92,6 +94,9 @@ class DataReporter:
             current, stub = scan.result(), self._stub
             names = {name for name, _ in self._users.values()}
             self._awaits_files = not names.issubset(current.directories)
+            self._warn(
+                [name for name, copy in current.copies.items() if copy.missing and name in names]
+            )
             if stub is None or current == self._reported:
                 return
             request = ReportDataRequest(is_first=self._is_first)
@@ -103,6 +108,14 @@ class DataReporter:
                 raise from_rpc_error(error) from error
             if stub is self._stub:
                 self._reported, self._is_first = current, False
+
+    def _warn(self, lost: list[str]) -> None:
+        """Report a loss, but leave the task running: its memory may have the last copy."""
+        if lost:
+            names = ", ".join(sorted(lost))
+            self._losses.add(f"the files of {names} are gone: restore them before the next start")
+        else:
+            self._losses.clear()
 
     def _scan(self, users: set[tuple[str, int]], used: set[str]) -> ReportDataRequest:
         report, now = ReportDataRequest(), int(self._clock.now())

@@ -81,7 +81,7 @@ class DataChanges:
             commands = "".join(f"\n  {line}" for pair in pairs for line in self._commands(*pair))
             raise FailedPreconditionError(
                 f"{', '.join(new for _, new in pairs)} would start empty, and the data of {old}"
-                f" would stay behind.\nTo hand it over, run this and deploy again:{commands}"
+                f" would stay behind.\nTo hand it over, run this and deploy with --prune:{commands}"
                 "\nTo start without it, deploy with --empty-data."
             )
         for name, spec in self._specs.items():

@@ -76,9 +76,9 @@ class Snapshot:
             pins,
             full_networks,
             {
-                task.id: affinity.resolve(tx, task)
+                task.id: _data_affinity(tx, task)
                 for task in tx.tasks.find()
-                if task.status.state == _PENDING and replica_data.used_by(task)
+                if _is_pending(task) and replica_data.used_by(task)
             },
         )
 
@@ -228,6 +228,12 @@ def _shares(snapshot: Snapshot, info: NodeInfo) -> list[ExplainNodeResponse.Shar
         share.service_name = snapshot.service_name(share.service_id)
     ordered = sorted(shares.values(), key=lambda share: (-share.tasks, share.service_name))
     return ordered[:MAX_SHARES]
+
+
+def _data_affinity(tx: ReadTx, task: api.Task) -> affinity.Affinity:
+    if task.node_id and TaskCondition.DATA_WAIT.holds(task.status):
+        return affinity.Affinity(task.node_id, pinned=True, obstacle=task.status.err)
+    return affinity.resolve(tx, task)
 
 
 def _is_pending(task: api.Task) -> bool:

@@ -159,7 +159,7 @@ def test_every_service_option_has_a_key():
         stack(json.dumps({"services": {"web": web}, "secrets": secrets}))
     services = {"web": web, "db": {"image": "postgres"}}
     spec = stack(json.dumps({"services": services, "secrets": secrets})).services["st_web"]
-    examples["data_from"] = "st_db.1"
+    examples |= {"data_from": "st_db.1", "data_name": "st_app"}
     assert examples == {name: spec.annotations.labels[OPTIONS[name].label] for name in OPTIONS}
 
 
