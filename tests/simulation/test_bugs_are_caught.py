@@ -589,7 +589,7 @@ def migration_that_is_retried_after_an_unknown_outcome(patch):
     patch.setattr(node_loss, "is_unresolved_migration", lambda _: False)
 
 
-@caught_by("data", "data", seed=0, services=1)
+@caught_by("data", "data", seed=4, services=1)
 def new_service_that_ignores_its_old_data(patch):
     patch.setattr(data_homes, "locate", lambda tx, replica, pinned_to: (pinned_to, ""))
     patch.setattr(ClusterModel, "pinned_node", lambda *_: "")  # `pinned` would detect it first
@@ -602,17 +602,17 @@ def copy_of_a_running_replica(patch):
     patch.setattr(data_calls.DataHandler, "_require_unused", lambda *_: None)
 
 
-@caught_by("data", "data", "tasks", "alike", seed=36, services=1)
+@caught_by("data", "data", "tasks", "alike", seed=49, services=1)
 def return_to_the_source_after_a_start_on_the_target(patch):
     patch.setattr(move_steps, "_may_have_run", lambda *_: False)
 
 
-@caught_by("data", "data", seed=0, services=1)
+@caught_by("data", "data", seed=4, services=1)
 def wiped_directory_that_is_created_again(patch):
     patch.setattr(Directory, "_find_loss", lambda *_: "")
 
 
-@caught_by("data", "data", seed=0, services=1)
+@caught_by("data", "data", seed=7, services=1)
 def restored_cluster_that_trusts_its_backup(patch):
     patch.setattr(takeover, "_distrust_data", lambda *_: None)
 
@@ -622,7 +622,7 @@ def move_that_deletes_its_source(patch):
     patch.setattr(Directory, "mark_stale", lambda self, *_: self.remove())
 
 
-@caught_by("converged", "data", seed=0, seconds=20, services=1)
+@caught_by("converged", "data", seed=76, seconds=20, services=1)
 def replica_that_does_not_return_after_a_rejoin(patch):
     patch.setattr(inventory, "_succeeds_home", lambda *_: False)
 

@@ -16,7 +16,7 @@ from swarmd.api.runtime import replica_data
 from swarmd.api.settings import options
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.system.trees import remove_tree
-from workers.agent.data.directories import Directory
+from workers.agent.data.directories import Directory, find
 from workers.simulation import coverage
 from workers.simulation.checker import Checker
 from workers.simulation.engine import Process
@@ -53,10 +53,11 @@ class DataChecks:
         """Delete a disk, a directory or its files. This exempts no start."""
         self._check_kept()
         directory = _directory(host, replica)
+        names = [item.replica for item in find(ArtifactDirs(host.system.state_dir))]
         remove_tree(rng.choice((directory.path, *directory.path.parents[:2])))
         if directory.stamps.latest().filled and rng.choice((True, False)):
             directory.path.mkdir(parents=True)
-        for name in {*self._latest, *self._cluster.data}:
+        for name in names:
             if not _content(host, name):
                 self._written.pop((name, host), None)
                 self._cluster.doubtful_data.add(name)

@@ -54,7 +54,7 @@ def test_files_are_restored_while_the_replica_is_stopped_or_waits(one):
     wait_error(one, "db", "may be incomplete")
 
     error = ctl(one, "service", "ps", "--format={{.Error}}", "db")
-    follow(one, error, "swarmctl data move --no-copy", NODE="one")
+    follow(one, error, "swarmctl data move --no-copy")
     wait_starts(one, "db", "one", "one")
 
 

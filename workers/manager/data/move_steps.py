@@ -279,7 +279,8 @@ def _slot_error(tx: ReadTx, move: DataMove, slot: list[api.Task]) -> str | None:
         elif task.node_id and tasks.has_outcome(task):
             if _may_have_run(tx, task) or not is_starting:
                 return "" if tasks.has_completed(task) else moves.describe_failure(task)
-        elif task.node_id and live:  # The history may soon lose the fact that it ran.
+        elif task.node_id and live and move.mode == DataMove.COPY:
+            # The history may soon lose the fact that it ran, which rules out a return.
             return "its task was replaced; see `swarmctl service ps`"
     return None if live else ""
 
@@ -290,13 +291,10 @@ def _live(found: list[api.Task]) -> list[api.Task]:
 
 
 def _since_switch(move: DataMove, found: list[api.Task]) -> list[api.Task]:
-    evicted = set(map(moves.source_id, found)) if move.mode != DataMove.COPY else ()
     return [
         task
         for task in found
-        if task.node_id in ("", move.target.node_id)
-        and task.meta.version.index >= move.switched_at
-        and task.id not in evicted
+        if task.node_id in ("", move.target.node_id) and task.meta.version.index >= move.switched_at
     ]
 
 

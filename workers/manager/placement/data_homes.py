@@ -93,7 +93,7 @@ def _missing_reports(tx: ReadTx, record: ReplicaData) -> str:
         if not is_known or (may_have_returned and node.id == move.source.node_id):
             return TaskCondition.DATA_WAIT.text(
                 f"may be on {name} (down since the restore)",
-                f"start or remove that node, or {replica_data.advice(record.id)}",
+                f"start or remove that node; {replica_data.advice(record.id)}",
             )
     return ""
 
@@ -125,15 +125,16 @@ def describe_wait(tx: ReadTx, replica: str, hostname: str, reason: str) -> str:
     return f"{record.home.hostname} ({reason}); {move if is_reachable else remedy(record)}"
 
 
-def remedy(record: ReplicaData) -> str:
+def remedy(record: ReplicaData, node: str = "NODE") -> str:
     """Name the newest copy apart from the home, and the commands that end the replica's wait."""
     others = [c for c in record.copies if c.node_id != record.home.node_id and not c.missing]
     if not others:
-        return replica_data.advice(record.id)
+        return replica_data.advice(record.id, node)
     usable = [copy for copy in others if not data_records.is_stale(record, copy)]
     host = max(usable or others, key=lambda copy: copy.stamp.used_at).hostname
     if usable:
-        return f"the newest copy is on {host}; {replica_data.advice(record.id, host)}"
+        command = f"swarmctl data move --no-copy {record.id} {host}"
+        return f"the newest copy is on {host}; to use it: {command}"
     return (
         f"{replica_data.advice(record.id)}; the newest other copy, on {host}, is stale and also"
         " needs --allow-stale"
@@ -145,7 +146,7 @@ def explain_refusal(tx: ReadTx, task: api.Task) -> None:
     if problem := TaskCondition.DATA_WAIT.detail(task.status):
         replica, host = replica_data.used_by(task), data_records.copy_on(tx, task.node_id).hostname
         record = tx.data.get(replica) or ReplicaData()
-        text = remedy(record) if record.home.node_id else replica_data.advice(replica, host)
+        text = remedy(record, host) if record.home.node_id else replica_data.advice(replica, host)
         problem = f"{problem.removesuffix(f' on {host}')} on {host}"
         TaskCondition.DATA_WAIT.write(task.status, problem, text)
 
