@@ -24,6 +24,7 @@ from tests.support.doc_page import DocPage
 from tests.support.ports import free_port
 from tests.support.sandbox import visible_directory
 from tests.support.system_python import PYTHON, require_modules
+from tests.support.unix_users import NAMES, User, open_to_users
 
 PAGE = DocPage("workloads/sqlite.md")
 
@@ -41,11 +42,11 @@ class Shop:
         (path / "restic.env").write_text(f"RESTIC_REPOSITORY={path}/repo\nRESTIC_PASSWORD=x\n")
         self.run("set -a; . ./restic.env; restic init --no-cache; chown -R www-data repo")
 
-    def run(self, script):
+    def run(self, script, user=None):
         environment = self.node.environment | {"PATH": f"{Path(sys.executable).parent}:/usr/bin"}
         command = ["sh", "-ec", script.replace("python3", str(PYTHON))]
         subprocess.run(
-            command,
+            user.argv(*command) if user else command,
             cwd=self.path,
             env=environment,
             check=True,
@@ -73,7 +74,9 @@ def shop(one):
 def test_site_serves_all_of_its_data_or_waits(one, shop):
     (alerts := one.root / "alerts").touch()
     ctl(one, "cluster", "update", f"--alert-command=cat >> {alerts}")
-    shop.run(shop.commands)
+    open_to_users(one)
+    flags = ("--stack=shop", "--run-as=www-data", f"--writable-path={shop.path}/repo")
+    shop.run(shop.commands, User(one, NAMES[0]).grant("deployer", *flags))
     with RealNode("--hostname=two") as two:
         two.root.chmod(0o711)
         join(two, one)

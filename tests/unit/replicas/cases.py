@@ -243,7 +243,7 @@ CASES = {
         web(), [up(err="kept on box")], "unreachable: kept on box", is_node_down=True
     ),
     "port is taken": Case(web(), [up(err=TAKEN)], f"unreachable: {TAKEN}", "failed"),
-    "no port any more": Case(web(), [up(message=UNOPENED)], "running", "converged"),
+    "no port any more": well(web(), [up(message=UNOPENED)]),
     "port is not open": Case(web(ports=[80]), [up(message=UNOPENED)], f"starting: {UNOPENED}"),
     "no room": Case(
         web(), [Run(S.PENDING, err="no suitable node", node="")], "pending: no suitable node"

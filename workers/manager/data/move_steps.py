@@ -14,193 +14,20 @@ from collections import defaultdict
 from random import Random
 from typing import Final
 
-from swarmd import api, ids
-from swarmd.api import nodes, services, tasks
+from swarmd import api
+from swarmd.api import nodes, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import moves
-from swarmd.api.protos.data_pb2 import DataMove, MoveDataRequest, ReplicaData
+from swarmd.api.protos.data_pb2 import DataMove, ReplicaData
 from swarmd.api.runtime import replica_data
-from swarmd.api.settings import kinds, options
 from swarmd.clock import Clock
-from swarmd.errors import FailedPreconditionError, NotFoundError
+from swarmd.errors import FailedPreconditionError
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.data import replicas
 from workers.manager.orchestrators import exited_slots
-from workers.manager.placement import affinity, data_homes, data_records, fit
+from workers.manager.placement import data_records
 
 _IDLE: Final = (api.TaskState.NEW, api.TaskState.PENDING, api.TaskState.READY)
-
-
-def begin(tx: WriteTx, request: MoveDataRequest, clock: Clock, rng: Random) -> DataMove:
-    """Store a new move, or return or cancel the active one."""
-    tx.check_readable(replica_data.KIND)
-    record = data_records.edit(tx, request.replica)
-    if request.mode == DataMove.RENAME:
-        return _begin_rename(tx, record, request.new_name, rng)
-    if (target := tx.nodes.get(request.node_id)) is None:
-        raise NotFoundError("node", request.node_id)
-    if (active := _join_or_cancel(tx, record, request)) is not None:
-        return active
-    owners = _require_replica(tx, record)
-    _check_target(owners, target)
-    if request.mode == DataMove.NO_COPY and not request.allow_stale:
-        _refuse_stale(record, target.id)
-    move = DataMove(
-        id=ids.new_id(rng), mode=request.mode, target=data_records.copy_on(tx, target.id)
-    )
-    if not all(map(data_records.has_directories, owners)):
-        if request.mode == DataMove.COPY:
-            raise FailedPreconditionError(
-                f"{record.id} has no data directory, and its other files cannot be copied: stop it,"
-                f" copy them to {move.target.hostname}, and use --no-copy"
-            )
-        replicas.repin(tx, record.id, target.id, clock, rng)
-        move.state = DataMove.SUCCEEDED
-        return move
-    move.source.CopyFrom(record.home)
-    if request.mode == DataMove.COPY:
-        move.source.CopyFrom(data_records.copy_on(tx, _require_source(tx, record)))
-        if move.source.node_id == target.id:
-            move.state = DataMove.SUCCEEDED
-            return move
-        if record.home.node_id != move.source.node_id:
-            data_homes.set_home(tx, record, move.source.node_id)
-    move.state = DataMove.CHECKING
-    record.move.CopyFrom(move)
-    data_records.save(tx, record)
-    return move
-
-
-def _refuse_stale(record: ReplicaData, node_id: str) -> None:
-    for copy in record.copies:
-        if copy.node_id == node_id and data_records.is_stale(record, copy):
-            raise FailedPreconditionError(
-                f"the copy of {record.id} on {copy.hostname} is stale, so it lacks the latest"
-                " changes: compare the copies with `swarmctl data ls`, or add --allow-stale"
-            )
-
-
-def _begin_rename(tx: WriteTx, record: ReplicaData, new_name: str, rng: Random) -> DataMove:
-    tx.check_readable(replica_data.FEATURE)
-    if tx.data.get(record.id) is None:
-        raise NotFoundError("data directory", record.id)
-    if record.move.state in replica_data.ACTIVE:
-        if record.move.new_name == new_name:
-            return record.move
-        raise FailedPreconditionError(f"{record.id} is being moved: try again afterwards")
-    if data_records.new_name(tx, record) == new_name:
-        return DataMove(state=DataMove.SUCCEEDED)
-    other = tx.data.get(new_name) or ReplicaData()
-    for copy in data_records.candidates(other):
-        if not copy.missing:
-            raise FailedPreconditionError(
-                f"{new_name} already has a directory: stop its services, and delete it with"
-                f" `swarmctl data rm {new_name} {copy.hostname}`"
-            )
-    source = data_records.copy_on(tx, _require_source(tx, record))
-    _require_support(tx.nodes.copy(source.node_id), replica_data.FEATURE)
-    if not record.home.node_id:
-        data_homes.set_home(tx, record, source.node_id)
-    move = DataMove(
-        id=ids.new_id(rng),
-        mode=DataMove.RENAME,
-        state=DataMove.CHECKING,
-        source=source,
-        target=source,
-        new_name=new_name,
-    )
-    record.move.CopyFrom(move)
-    data_records.save(tx, record)
-    return move
-
-
-def finish_rename(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
-    """Hand the home to the new name. The old one keeps its stamp, and so never starts empty."""
-    record.move.state, node_id = DataMove.SUCCEEDED, record.home.node_id
-    other = data_records.edit(tx, record.move.new_name)
-    replicas.switch(tx, other, node_id, clock, rng)
-    other.home.stamp.CopyFrom(record.home.stamp)
-    if other.id.startswith(f"{record.stack}_"):
-        other.stack = record.stack
-    data_records.save(tx, other)
-
-
-def _join_or_cancel(tx: WriteTx, record: ReplicaData, request: MoveDataRequest) -> DataMove | None:
-    move = record.move
-    is_same = (move.target.node_id, move.mode) == (request.node_id, request.mode)
-    if move.state in replica_data.ACTIVE and is_same:
-        return move
-    if move.state not in replica_data.BEFORE_SWITCH:
-        return None
-    if request.node_id != move.source.node_id:
-        raise FailedPreconditionError(
-            f"{record.id} is being moved to {move.target.hostname}: wait, or cancel that with"
-            f" `swarmctl data move {record.id} {move.source.hostname}`"
-        )
-    move.state = DataMove.CANCELLED
-    data_records.save(tx, record)
-    return move
-
-
-def _require_replica(tx: ReadTx, record: ReplicaData) -> list[api.Service]:
-    """Return the services that move with the replica, which are none if its data is orphaned."""
-    owners, is_known = data_records.services_of(tx, record.id), tx.data.get(record.id) is not None
-    if not (owners or is_known) and (name := data_records.resolve(tx, record.id)) != record.id:
-        raise FailedPreconditionError(f"{record.id} shares the directory {name}: move that instead")
-    service = data_records.find_service(tx, record.id)
-    if not owners and service is not None and not data_records.has_directories(service):
-        owners = [service]
-    for service in owners:
-        if services.is_per_node(service):
-            raise FailedPreconditionError(f"{record.id} is global, so it has data on each node")
-        if not affinity.has_pins(service):
-            raise FailedPreconditionError(
-                f"{record.id} is not pinned to a node: run `swarmctl service update --pin"
-                f" {service.spec.annotations.name}` first"
-            )
-        is_known |= record.id in replica_data.directories_of(service.spec)
-    if not (is_known or affinity.pin_of(tx, record.id) or data_records.own_tasks(tx, record.id)):
-        raise NotFoundError("replica", record.id)
-    return owners
-
-
-def _check_target(owners: list[api.Service], node: api.Node) -> None:
-    name = node.description.hostname or node.id
-    if not nodes.can_take_tasks(node):
-        raise FailedPreconditionError(
-            f"{name} cannot run tasks ({nodes.why_unavailable(node)}): choose an available node"
-        )
-    for spec in (service.spec for service in owners):
-        if not fit.satisfies(spec.task, node):
-            raise FailedPreconditionError(
-                f"{name} does not meet the constraints or platform of {spec.annotations.name}:"
-                " label the node, or remove the constraint first; the replica stays with its data"
-            )
-        if options.of_service(spec).data_name:
-            _require_support(node, replica_data.FEATURE)
-    if all(map(data_records.has_directories, owners)):
-        _require_support(node)
-
-
-def _require_support(node: api.Node, feature: str = replica_data.KIND) -> None:
-    if not kinds.reads(node, feature):
-        raise FailedPreconditionError(
-            f"{node.description.hostname or node.id} cannot move data: upgrade it to swarmd"
-            f" {kinds.SINCE[feature]}"
-        )
-
-
-def _require_source(tx: ReadTx, record: ReplicaData) -> str:
-    node_id, obstacle = data_homes.locate(tx, record.id, "")
-    node = tx.nodes.get(node_id)
-    if obstacle:
-        raise FailedPreconditionError(f"{record.id} is {obstacle}")
-    if node is None or not nodes.is_ready(node):
-        problem = f"the node with the data of {record.id} is not available"
-        problem = problem if node_id else f"{record.id} has no data yet"
-        raise FailedPreconditionError(f"{problem}; {data_homes.remedy(record)}")
-    _require_support(node)
-    return node_id
 
 
 def stop(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
@@ -231,6 +58,17 @@ def has_stopped(tx: ReadTx, record: ReplicaData) -> bool:
     if not nodes.is_ready(tx.nodes.get(source.node_id)):
         raise FailedPreconditionError(f"node {source.hostname} is down")
     return not data_records.users(tx, record.id, source.node_id)
+
+
+def finish_rename(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
+    """Hand the home to the new name. The old one keeps its stamp, and so never starts empty."""
+    record.move.state, node_id = DataMove.SUCCEEDED, record.home.node_id
+    other = data_records.edit(tx, record.move.new_name)
+    replicas.switch(tx, other, node_id, clock, rng)
+    other.home.stamp.CopyFrom(record.home.stamp)
+    if other.id.startswith(f"{record.stack}_"):
+        other.stack = record.stack
+    data_records.save(tx, other)
 
 
 def fence(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:

@@ -31,7 +31,7 @@ from swarmd.concurrency import time_limit
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError, SwarmError
 from swarmd.rpc.authorize import get_caller
 from swarmd.store import Store, by
-from workers.manager.data import inventory, move_steps, replicas
+from workers.manager.data import inventory, move_requests, replicas
 from workers.manager.data.mover import ACTIONS, DataMover
 from workers.manager.data.node_client import NodeClient
 from workers.manager.placement import data_records
@@ -120,7 +120,7 @@ class DataApi(DataServicer):
         if any(map(services.is_per_node, owners)) and request.mode != DataMove.COPY:
             return await self._change_in_place(request)
         return await self._store.update(
-            lambda tx: move_steps.begin(tx, request, self._clock, self._rng)
+            lambda tx: move_requests.begin(tx, request, self._clock, self._rng)
         )
 
     async def _change_in_place(self, request: MoveDataRequest) -> DataMove:

@@ -4,7 +4,7 @@ from random import Random
 
 from swarmd.api.protos.data_pb2 import DataCopy, DataMove, MoveDataRequest, ReportDataRequest
 from tests.unit.manager.orchestrators.scheduled_cluster import service
-from workers.manager.data import inventory, move_steps
+from workers.manager.data import inventory, move_requests
 from workers.manager.placement import data_records
 
 
@@ -60,4 +60,4 @@ async def step(cluster, function):
 
 async def begin(cluster, node_id, mode=DataMove.COPY, replica="db.1"):
     request = MoveDataRequest(replica=replica, node_id=node_id, mode=mode)
-    await write(cluster, move_steps.begin, request)
+    await write(cluster, move_requests.begin, request)
