@@ -7,6 +7,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions, tasks
+from swarmd.api.runtime import replica_data
 from swarmd.api.settings import options
 from swarmd.api.settings.option_types import HealthAction
 from workers.simulation import coverage
@@ -82,6 +83,8 @@ class ProcessChecks:
             is_hung = path in self._monitor.faults.workload.hung_paths
             is_waiting = status.state == api.TaskState.PREPARING
             is_explained = is_hung and conditions.TaskCondition.HUNG_PATH.detail(status) == path
+            if replica_data.used_by(task) in self._checker.cluster.doubtful_data:
+                is_explained |= conditions.TaskCondition.DATA_WAIT.holds(status)
             if coverage.applies("independent", exemptions) and is_waiting and not is_explained:
                 cause = f"does not name {path}" if is_hung else "waits for another service's path"
                 yield Finding("independent", f"task {task.id[:6]} {cause}", _PREPARE_SECONDS)
