@@ -111,7 +111,8 @@ def test_every_service_option_has_a_flag(swarm: Swarm):
         swarm(f"docker service update {option.flag}={value} {name}")
     labels = {**swarm.inspect("web")["Spec.Labels"], **swarm.inspect("plain")["Spec.Labels"]}
     labels |= swarm.inspect("job")["Spec.Labels"]
-    assert {option.label: option.example for option in stored_as_given} == labels
+    marks = {"swarmd.data-directory": "named"}  # which older nodes reject
+    assert {option.label: option.example for option in stored_as_given} | marks == labels
 
 
 LOOPBACK = {"swarmd.listen": "90/tcp=127.0.0.1"}

@@ -213,6 +213,8 @@ class ServiceScripts(Scripts):
     async def drain(self):
         cluster = self.cluster
         await cluster.update(cluster.set_option)
+        if cluster.option.name == "data_name":
+            await self.expect("1")  # The update first gathers the replicas on one node.
         for _ in range(2):
             node_id = cluster.running()[-1].node_id
             await self.set_availability(node_id, Availability.DRAIN)
