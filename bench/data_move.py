@@ -81,7 +81,15 @@ def measure(runs: int, scale: int) -> Iterator[Figure]:
                 pairs.append(
                     (_seconds(peer, laptop.environment), _seconds(move, manager.environment))
                 )
-                ctl(manager, "data", "move", "--no-copy", f"{name}.1", source.host.name)
+                ctl(
+                    manager,
+                    "data",
+                    "move",
+                    "--no-copy",
+                    "--allow-stale",
+                    f"{name}.1",
+                    source.host.name,
+                )
                 shutil.rmtree(directory(target, name))
                 shutil.rmtree(Path(user.pw_dir, "copy"))
             theirs, ours = (statistics.median(times) for times in zip(*pairs, strict=True))
