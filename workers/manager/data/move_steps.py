@@ -22,7 +22,7 @@ from swarmd.api.protos.data_pb2 import DataMove, ReplicaData
 from swarmd.api.runtime import replica_data
 from swarmd.clock import Clock
 from swarmd.errors import FailedPreconditionError
-from swarmd.store import ReadTx, WriteTx, by
+from swarmd.store import ReadTx, WriteTx
 from workers.manager.data import replicas
 from workers.manager.orchestrators import exited_slots
 from workers.manager.placement import data_records
@@ -148,12 +148,8 @@ def finish(tx: WriteTx, record: ReplicaData, clock: Clock, rng: Random) -> None:
         move.state = DataMove.FAILED
         move.error = f"it did not start on {move.target.hostname}: {error}"
         can_return = move.mode == DataMove.COPY and tx.nodes.get(move.source.node_id) is not None
-        jobs = (
-            t
-            for t in tx.tasks.find(by.node(move.target.node_id))
-            if replica_data.used_by(t) == record.id
-        )
-        writers = attempts + _since_switch(move, list(jobs))
+        on_target = data_records.tasks_on(tx, record.id, move.target.node_id)
+        writers = attempts + _since_switch(move, on_target)
         if can_return and not any(_may_have_run(tx, task) for task in writers):
             _hand_over(tx, record, move.source.node_id, clock, rng)
             move.switched_at = 0

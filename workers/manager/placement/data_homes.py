@@ -31,7 +31,7 @@ def _home(tx: ReadTx, record: ReplicaData) -> str:
     node_id = record.home.node_id
     if not (record.home.tentative and nodes.is_ready(tx.nodes.get(node_id))):
         return node_id
-    own = (t for t in tx.tasks.find(by.node(node_id)) if replica_data.used_by(t) == record.id)
+    own = data_records.tasks_on(tx, record.id, node_id)
     return node_id if any(tasks.is_assigned(t) or tasks.has_started(t) for t in own) else ""
 
 

@@ -56,10 +56,15 @@ def tasks_of(tx: ReadTx, replica: str) -> list[api.Task]:
     return sorted(found, key=tasks.created)
 
 
+def tasks_on(tx: ReadTx, replica: str, node_id: str) -> list[api.Task]:
+    """Return a node's tasks with the directory, including those that have ended."""
+    on_node = tx.tasks.find(by.node(node_id)) if node_id else ()
+    return [task for task in on_node if replica_data.used_by(task) == replica]
+
+
 def users(tx: ReadTx, replica: str, node_id: str) -> list[api.Task]:
     """Return the tasks that may be using the directory on a node."""
-    assigned = filter(tasks.is_assigned, tx.tasks.find(by.node(node_id)) if node_id else ())
-    return [task for task in assigned if replica_data.used_by(task) == replica]
+    return list(filter(tasks.is_assigned, tasks_on(tx, replica, node_id)))
 
 
 def current_stamp(record: ReplicaData) -> DataStamp:
