@@ -2,17 +2,23 @@
 
 import shutil
 
+import psutil
+
+from swarmd.state.state_dir import StateDir
 from tests.integration.data.cluster import (
     create,
     ctl,
     directory,
+    join,
     listed,
     refusal,
     wait_error,
     wait_starts,
 )
 from tests.support.advice import follow
-from tests.support.cluster import wait
+from tests.support.cluster import RealNode, wait
+from tests.support.docker_engine import IMAGE, docker_daemon, remove_task_files
+from tests.support.sandbox import SLEEP
 
 
 def test_wiped_disk_is_refused_without_a_manager_and_then_reported(one, two):
@@ -100,3 +106,22 @@ def test_loss_under_a_running_task_sends_an_alert(one):
     shutil.rmtree(directory(one, "db"))
 
     wait(lambda: "the files of db.1 are gone" in alerts.read_text(), "the alert", 100)
+
+
+def test_removed_node_stops_a_container_with_a_volume(one):
+    with (
+        docker_daemon() as engine,
+        RealNode("--hostname=two", f"--engine-addr={engine.address}") as two,
+    ):
+        join(two, one)
+        flags = ("--name=db", "--constraint=node.hostname==two", "--stop-grace-period=1s")
+        mount = "--mount=type=volume,source=db,target=/data"
+        db = ctl(one, "service", "create", "--detach", *flags, mount, IMAGE, *SLEEP).split()[0]
+        (pid,) = one.wait_running(db, 1).values()
+        assert pid
+        assert psutil.pid_exists(pid)
+
+        ctl(one, "node", "rm", "--force", "two")
+
+        wait(lambda: not psutil.pid_exists(pid), "the stop of the container")
+        remove_task_files(StateDir(two.state_dir))
