@@ -36,8 +36,10 @@ _DETACH_NOFOLLOW: Final = 2 | 8  # MNT_DETACH, UMOUNT_NOFOLLOW
 _FS_CLOEXEC: Final = 1
 _FSCONFIG_SET_STRING: Final = 1
 _FSCONFIG_CREATE: Final = 6
+_FSCONFIG_RECONFIGURE: Final = 7
+_FSPICK_EMPTY_PATH: Final = 8
 # glibc has no wrappers before 2.36. All supported architectures share these numbers.
-_OPEN_TREE, _MOVE_MOUNT, _FSOPEN, _FSCONFIG, _FSMOUNT = range(428, 433)
+_OPEN_TREE, _MOVE_MOUNT, _FSOPEN, _FSCONFIG, _FSMOUNT, _FSPICK = range(428, 434)
 _MOUNT_SETATTR: Final = 442
 
 
@@ -101,13 +103,26 @@ def new_mount(filesystem: str, options: str, restrictions: int) -> int:
     """Return a detached mount of a new file system. `options` has the form `size=1m,mode=755`."""
     context = check(LIBC.syscall(_FSOPEN, filesystem.encode(), _FS_CLOEXEC))
     try:
-        for option in filter(None, f"source={filesystem},{options}".encode().split(b",")):
-            name, _, value = option.partition(b"=")
-            check(LIBC.syscall(_FSCONFIG, context, _FSCONFIG_SET_STRING, name, value, 0))
-        check(LIBC.syscall(_FSCONFIG, context, _FSCONFIG_CREATE, None, None, 0))
+        _configure(context, f"source={filesystem},{options}", _FSCONFIG_CREATE)
         return check(LIBC.syscall(_FSMOUNT, context, _FS_CLOEXEC, restrictions))
     finally:
         os.close(context)
+
+
+def reconfigure(root: int, options: str) -> None:
+    """Change the options of a file system, which may be mounted in another namespace."""
+    context = check(LIBC.syscall(_FSPICK, root, b"", _FS_CLOEXEC | _FSPICK_EMPTY_PATH))
+    try:
+        _configure(context, options, _FSCONFIG_RECONFIGURE)
+    finally:
+        os.close(context)
+
+
+def _configure(context: int, options: str, command: int) -> None:
+    for option in filter(None, options.encode().split(b",")):
+        name, _, value = option.partition(b"=")
+        check(LIBC.syscall(_FSCONFIG, context, _FSCONFIG_SET_STRING, name, value, 0))
+    check(LIBC.syscall(_FSCONFIG, context, command, None, None, 0))
 
 
 def attach(mount: int, target: int) -> None:

@@ -2,11 +2,12 @@
 
 The counters of the task's cgroups are used if it has any. A host process on a cgroup v1 host has a
 memory cgroup only if it has a limit, and one started without root may have no cgroup at all; the
-remaining values are sums over its processes. All functions block.
+remaining values are sums over its processes and its temporary files. All functions block.
 """
 
 import contextlib
 import os
+import re
 import time
 from collections import defaultdict
 from collections.abc import Iterable
@@ -17,10 +18,12 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.system import oom_kills, proc_stat
+from swarmd.system import cgroup_files, oom_kills, private_tmpfs, proc_stat
+from swarmd.system.cgroup_files import V2
 
-_V2: Final = ""  # the name of the unified hierarchy in /proc/PID/cgroup
 _TICKS: Final = os.sysconf("SC_CLK_TCK")
+_PSS: Final = re.compile(rb"^(Pss\w*):\s+(\d+)", re.MULTILINE)
+_SMALL_BYTES: Final = 1 << 20  # not worth a scan of the page tables
 _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
 
 
@@ -32,7 +35,7 @@ class Usage:
     memory_bytes: int
     """The memory in use, without inactive page cache, as in `docker stats`."""
     resident_bytes: int
-    """The anonymous and mapped memory, which does not grow when the task reads files."""
+    """The anonymous and mapped memory and the temporary files, but not the page cache."""
     processes: int
     started_at: float
     measured_at: float
@@ -113,7 +116,8 @@ class UsageReader:
             if cpu is None:
                 cpu = sum(process.cpu_ticks for process in processes) / _TICKS
             if memory is None:
-                memory = (self._resident_bytes(processes),) * 2
+                files = self._temporary_bytes(pid) if owner else 0
+                memory = (self._resident_bytes(processes, files),) * 2
         age = time.clock_gettime(time.CLOCK_BOOTTIME) - main.start_ticks / _TICKS
         return Usage(
             cpu,
@@ -146,44 +150,48 @@ class UsageReader:
                 processes.append(self._process(pid))
         return processes
 
-    def _resident_bytes(self, processes: list[_Process]) -> int:
-        if len(processes) == 1:
-            return processes[0].resident_pages * _PAGE_BYTES
-        return sum(map(self._proportional_bytes, processes))
+    def _temporary_bytes(self, pid: int) -> int:
+        total = 0
+        for mount in self._tmpfs.find(pid):
+            with contextlib.suppress(OSError):
+                total += mount.measure().memory_bytes
+        return total
 
-    def _proportional_bytes(self, process: _Process) -> int:
-        """Return a process's share of its pages, so that forked workers count them only once."""
-        with contextlib.suppress(OSError):
-            for line in (self._proc / f"{process.pid}/smaps_rollup").read_bytes().splitlines():
-                if line.startswith(b"Pss:"):
-                    return int(line.split()[1]) * 1024
-        return process.resident_pages * _PAGE_BYTES
+    @cached_property
+    def _tmpfs(self) -> private_tmpfs.Finder:
+        return private_tmpfs.Finder(self._proc)
+
+    def _resident_bytes(self, processes: list[_Process], file_bytes: int) -> int:
+        if len(processes) == 1 and file_bytes < _SMALL_BYTES:
+            return processes[0].resident_pages * _PAGE_BYTES + file_bytes
+        shares = list(map(self._proportional_bytes, processes))
+        unmapped = max(0, file_bytes - sum(shared for _, shared in shares))
+        return sum(total for total, _ in shares) + unmapped
+
+    def _proportional_bytes(self, process: _Process) -> tuple[int, int]:
+        """Return a process's part of all its pages, and of those in shared memory or a tmpfs.
+
+        Forked workers therefore count their common pages only once.
+        """
+        with contextlib.suppress(OSError, KeyError):
+            sizes = dict(_PSS.findall((self._proc / f"{process.pid}/smaps_rollup").read_bytes()))
+            return int(sizes[b"Pss"]) << 10, int(sizes.get(b"Pss_Shmem", 0)) << 10
+        return process.resident_pages * _PAGE_BYTES, 0
 
     def _cgroups(self, pid: int, owner: str) -> dict[str, Path]:
         """Return the task's own cgroups by controller, even if it moved to a nested cgroup."""
         cgroups = {}
-        for line in os.fsdecode((self._proc / f"{pid}/cgroup").read_bytes()).splitlines():
-            controllers, _, path = line.partition(":")[2].partition(":")
+        for controller, path in cgroup_files.of_process(pid, self._proc).items():
             above, found, below = path.partition(owner)
-            for controller in controllers.split(",") if found else ():
-                if controller in self._mounts:
-                    root, mount_point = self._mounts[controller]
-                    own = (above + owner + below.partition("/")[0]).removeprefix(root)
-                    cgroups[controller] = mount_point / own.lstrip("/")
+            if found and controller in self._mounts:
+                root, mount_point = self._mounts[controller]
+                own = (above + owner + below.partition("/")[0]).removeprefix(root)
+                cgroups[controller] = mount_point / own.lstrip("/")
         return cgroups
 
     @cached_property
     def _mounts(self) -> dict[str, tuple[str, Path]]:
-        """The root cgroup and mount point of each controller."""
-        mounts: dict[str, tuple[str, Path]] = {}
-        for line in os.fsdecode((self._proc / "self/mountinfo").read_bytes()).split("\n"):
-            mount, _, source = line.partition(" - ")
-            kind = source.partition(" ")[0]
-            if kind in ("cgroup", "cgroup2"):
-                root, mount_point = mount.split(" ")[3:5]
-                for name in source.split(" ")[2].split(",") if kind == "cgroup" else (_V2,):
-                    mounts.setdefault(name, (root, Path(mount_point)))
-        return mounts
+        return cgroup_files.mounts(self._proc)
 
     def _tree(self, pid: int) -> list[int]:
         pids = [pid]
@@ -210,8 +218,8 @@ def _members(cgroup: Path) -> list[int]:
 def _cgroup_cpu(cgroups: dict[str, Path]) -> float | None:
     if "cpuacct" in cgroups:
         return int((cgroups["cpuacct"] / "cpuacct.usage").read_bytes()) / 1e9
-    if _V2 in cgroups and (cgroups[_V2] / "cpu.stat").exists():
-        return _counters(cgroups[_V2] / "cpu.stat").get("usage_usec", 0) / 1e6
+    if V2 in cgroups and (cgroups[V2] / "cpu.stat").exists():
+        return cgroup_files.counters(cgroups[V2] / "cpu.stat").get("usage_usec", 0) / 1e6
     return None
 
 
@@ -219,17 +227,13 @@ def _cgroup_memory(cgroups: dict[str, Path]) -> tuple[int, int] | None:
     """Return the bytes in use and the resident bytes, or None without a memory cgroup."""
     if "memory" in cgroups:
         cgroup, total_file = cgroups["memory"], "memory.usage_in_bytes"
-        names = ("total_inactive_file", "total_rss", "total_mapped_file")
-    elif _V2 in cgroups and (cgroups[_V2] / "memory.current").exists():
-        cgroup, total_file = cgroups[_V2], "memory.current"
-        names = ("inactive_file", "anon", "file_mapped")
+        names = ("total_inactive_file", "total_rss", "total_mapped_file", "total_shmem")
+    elif V2 in cgroups and (cgroups[V2] / "memory.current").exists():
+        cgroup, total_file = cgroups[V2], "memory.current"
+        names = ("inactive_file", "anon", "file_mapped", "shmem")
     else:
         return None
-    counters = _counters(cgroup / "memory.stat")
-    inactive, anonymous, mapped = (counters.get(name, 0) for name in names)
-    return max(0, int((cgroup / total_file).read_bytes()) - inactive), anonymous + mapped
-
-
-def _counters(path: Path) -> dict[str, int]:
-    words = path.read_text().split()
-    return dict(zip(words[::2], map(int, words[1::2]), strict=False))
+    counters = cgroup_files.counters(cgroup / "memory.stat")
+    inactive, anonymous, mapped, shared = (counters.get(name, 0) for name in names)
+    resident = anonymous + max(mapped, shared)  # Both include the shared memory that is mapped.
+    return max(0, int((cgroup / total_file).read_bytes()) - inactive), resident

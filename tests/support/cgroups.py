@@ -1,11 +1,15 @@
-"""Cgroups (v2) that hold the processes of a test worker or a test node."""
+"""Cgroups that hold the processes of a test worker or a test node."""
 
 import contextlib
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
-from workers.agent.executors.supervisor.cgroup import V2, parse_mounts, parse_own
+import pytest
+
+from swarmd.system import cgroup_files
+from workers.agent.executors.supervisor.cgroup import V2, limit_files, parse_mounts, parse_own
+from workers.agent.executors.supervisor.messages import Limits
 
 
 def create(name: str) -> Path | None:
@@ -17,6 +21,23 @@ def create(name: str) -> Path | None:
                 (cgroup := mount.path / own / name).mkdir()
                 return cgroup
     return None
+
+
+@contextlib.contextmanager
+def limited(limits: Limits) -> Iterator[Path]:
+    """Yield a v1 cgroup with one limit, which a node's tasks inherit. Skip the test without v1."""
+    (controller,), proc = limits.controllers(), Path("/proc")
+    if os.geteuid() or (mount := cgroup_files.mounts(proc).get(controller)) is None:
+        pytest.skip(f"requires root and the {controller} controller of cgroup v1")
+    own = cgroup_files.of_process("self", proc)[controller].removeprefix(mount[0]).lstrip("/")
+    (cgroup := mount[1] / own / f"swd{os.getpid()}").mkdir()
+    try:
+        for name, value in limit_files(1, controller, limits):
+            if not name.endswith("?"):
+                (cgroup / name).write_text(value)
+        yield cgroup
+    finally:
+        dissolve(cgroup)
 
 
 def join(cgroup: Path, pid: int = 0) -> None:

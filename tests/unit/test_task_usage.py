@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from swarmd.system.host_memory import available_bytes
 from swarmd.system.task_usage import UsageReader
 
 TICKS, PAGE = os.sysconf("SC_CLK_TCK"), os.sysconf("SC_PAGE_SIZE")
@@ -76,3 +77,19 @@ def test_exited_or_unrelated_process_has_no_usage(tmp_path, reader):
     write(tmp_path, process(7, 1))
     assert reader.read(8, "abc") is None
     assert reader.read(7, "abc", require_cgroup=True) is None
+
+
+def test_cgroup_v2_counts_temporary_files(tmp_path, reader):
+    write(tmp_path, process(7, 1, "0::/abc"))
+    stat = "anon 300\nfile_mapped 50\nshmem 600\n"
+    write(tmp_path / "v2/abc", {"cgroup.procs": "7", "memory.current": "950", "memory.stat": stat})
+    assert reader.read(7, "abc").resident_bytes == 900
+
+
+@pytest.mark.usefixtures("reader")
+@pytest.mark.parametrize(("limit", "expected"), [("1000", 500), ("9000", 4096), ("max", 4096)])
+def test_available_memory_follows_an_enclosing_cgroup_v2(tmp_path, limit, expected):
+    write(tmp_path / "proc", {"meminfo": "MemAvailable: 4 kB\n", "self/cgroup": "0::/unit/leaf\n"})
+    stat = "active_file 100\ninactive_file 200\nshmem 400\n"
+    write(tmp_path / "v2/unit", {"memory.max": limit, "memory.current": "800", "memory.stat": stat})
+    assert available_bytes(tmp_path / "proc") == expected

@@ -12,6 +12,7 @@ import pytest
 
 from swarmd.state.state_dir import StateDir
 from swarmd.system import landlock
+from swarmd.system.task_usage import read_tasks
 from tests.support.cluster import wait
 from tests.support.exec_client import run_ctl
 from tests.support.sandbox import PROBE, SECONDS, ctl, open_directory
@@ -165,9 +166,13 @@ def test_update_and_rollback_switch_the_sandbox(node, create, area):
         assert {area: access} == service.access([area])
 
 
-def test_temporary_directories_share_half_of_the_memory(create):
-    sizes = create("--sandbox").shell("df -B1 --output=size /tmp /var/tmp /dev/shm").split()[1:]
-    assert sum(map(int, sizes)) == pytest.approx(psutil.virtual_memory().total / 2, rel=0.01)
+def test_temporary_files_are_limited_and_count_as_memory(node, create):
+    service = create("--sandbox", "--tmpfs=/run/scratch")
+    sizes = service.shell("df -B1 --output=size /tmp /var/tmp /dev/shm /run/scratch").split()[1:]
+    assert sum(map(int, sizes)) < psutil.virtual_memory().total / 4
+    service.shell("for d in /tmp /var/tmp /dev/shm; do head -c 8M /dev/zero >$d/file; done")
+    (usage,) = read_tasks((task, task.status) for task in node.tasks(service.id)).values()
+    assert 24 << 20 < usage.resident_bytes < 32 << 20
 
 
 def test_socket_directory_of_postgresql_is_private(create):

@@ -107,8 +107,10 @@ class SimulatedProcessHost(ProcessHost):
     def ports(self, dirs: TaskDirs, rng: Random) -> PortAllocator:
         return PortAllocator(dirs, rng, probe=lambda _: True)
 
-    def sandbox(self, link: Link, state_dir: StateDir, config: NodeConfig | None) -> SandboxHost:
-        return _SandboxHost(link, state_dir, config)
+    def sandbox(
+        self, link: Link, state_dir: StateDir, config: NodeConfig | None, clock: Clock
+    ) -> SandboxHost:
+        return _SandboxHost(link, state_dir, config, clock)
 
     def files(
         self, task: api.Task, dependencies: Dependencies, link: Link, calls: TaskCalls

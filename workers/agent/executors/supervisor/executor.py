@@ -103,7 +103,7 @@ class SupervisorExecutor:
             notifications=host.notifications,
         )
         self._locks = DirectoryLocks(self._link)
-        self._sandbox_host = host.sandbox(self._link, state_dir, config)
+        self._sandbox_host = host.sandbox(self._link, state_dir, config, clock)
 
     @property
     def url(self) -> str:
@@ -120,6 +120,7 @@ class SupervisorExecutor:
                     self._host.maintain_resolvers(self._link, self._dirs, self._clock)
                 )
                 group.create_task(self._remove_orphans())
+                group.create_task(self._sandbox_host.temporary.run())
         finally:
             await self._checks.close()
             await self._stop_private_if_idle()
@@ -152,6 +153,7 @@ class SupervisorExecutor:
     ) -> SupervisorController:
         if not self._has_swept:
             self._known.add(task.id)
+        self._sandbox_host.temporary.add(task, dependencies.find_task)
 
         def payloads(container: api.ContainerSpec) -> Payloads:
             return Payloads(task, container, self._node, dependencies)

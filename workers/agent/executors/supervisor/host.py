@@ -49,8 +49,10 @@ class ProcessHost:
     def ports(self, dirs: TaskDirs, rng: Random) -> PortAllocator:
         return PortAllocator(dirs, rng)
 
-    def sandbox(self, link: Link, state_dir: StateDir, config: NodeConfig | None) -> SandboxHost:
-        return SandboxHost(link, state_dir, config)
+    def sandbox(
+        self, link: Link, state_dir: StateDir, config: NodeConfig | None, clock: Clock
+    ) -> SandboxHost:
+        return SandboxHost(link, state_dir, config, clock)
 
     def files(
         self, task: api.Task, dependencies: Dependencies, link: Link, calls: TaskCalls

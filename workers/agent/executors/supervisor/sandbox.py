@@ -6,16 +6,17 @@ for the same path replaces an earlier one.
 # ruff: noqa: S108 - these paths are mount points
 
 import os
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
 from swarmd import api
 from swarmd.api.releases import artifacts
 from swarmd.api.runtime import capabilities, host_mounts
-from swarmd.api.settings.options import ServiceOptions
+from swarmd.api.settings.options import ServiceOptions, of_task
 from workers.agent.artifacts import writable
+from workers.agent.executors.supervisor import temporary_sizes
 from workers.agent.executors.supervisor.messages import PathRule, ProgramSettings, RuleKind
 from workers.agent.executors.supervisor.plugin.mount_plan import is_inside
 
@@ -33,8 +34,6 @@ _SYSTEM_DATA: Final = (
 )
 """The parts of installed software that distributions keep among the data of services."""
 
-_UNLIMITED_SIZES: Final = {"/tmp": "size=25%", "/var/tmp": "size=10%", "/dev/shm": "size=15%"}
-"""For a task without a memory limit. By default, each could take half of the host's memory."""
 _POSTGRESQL_SOCKETS: Final = "/run/postgresql"
 """The server and its clients have this path compiled in, and only root could create it."""
 
@@ -68,15 +67,16 @@ class Paths:
     """The task's persistent directories."""
     copies: str = ""
     """The directory with all tasks' copies of writable directories."""
+    reserve: Callable[[str], Mapping[str, str]] = field(default=lambda _: {})
+    """Return the limits of a task's `pooled_directories`, as mount options."""
 
 
 def confine(
     settings: ProgramSettings, container: api.ContainerSpec, options: ServiceOptions, paths: Paths
 ) -> ProgramSettings:
     """Add the protections and mounts that a task requests to its settings."""
-    sizes = _UNLIMITED_SIZES if options.sandbox and not settings.limits.memory_bytes else {}
     rules = [
-        *_system_rules(container, options, paths, sizes),
+        *_system_rules(container, options, paths),
         *_own_rules(settings, paths, read_only=options.sandbox or container.read_only),
         *_writable_rules(settings.id, options, paths),
         *_named(RuleKind.HOST, options.writable_path, read_only=False),
@@ -84,6 +84,10 @@ def confine(
         *_named(RuleKind.HIDDEN, options.hidden_path, read_only=True),
         *map(_mount_rule, container.mounts),
     ]
+    limits = paths.reserve(settings.id)
+    for index, rule in enumerate(rules):
+        if rule.target in limits and rule.kind == RuleKind.TMPFS:
+            rules[index] = rule._replace(options=f"{limits[rule.target]},{rule.options}")
     drops = _SANDBOX_DROPS if options.sandbox else _DEVICE_DROPS if options.private_devices else 0
     return replace(
         settings,
@@ -94,13 +98,31 @@ def confine(
     )
 
 
-def for_setup(rules: list[PathRule], release: str) -> list[PathRule]:
+def pooled_directories(task: api.Task) -> list[str]:
+    """Return the task's tmpfs mounts that neither a size nor a memory limit restricts."""
+    if task.spec.resources.limits.memory_bytes:
+        return []
+    try:
+        mounts = list(map(_mount_rule, task.spec.container.mounts))
+    except ValueError:  # The task is rejected when it is prepared.
+        return []
+    rules = {rule.target: rule for rule in (*_temporary_rules(of_task(task)), *mounts)}
+    return [
+        path
+        for path, rule in rules.items()
+        if rule.kind == RuleKind.TMPFS
+        and not (rule.read_only or "size=" in rule.options or "nr_inodes=" in rule.options)
+    ]
+
+
+def for_setup(rules: list[PathRule], release: str, available_bytes: int) -> list[PathRule]:
     """Return the rules of a setup command, which writes to its release and needs a large /tmp."""
+    large = temporary_sizes.mount_options(available_bytes * 2 // 3)
     named = (RuleKind.HOST, RuleKind.HIDDEN)  # They may be in a volume or runtime directory.
     rules = [
         rule._replace(
             optional=rule.optional or rule.kind in named,
-            options="" if rule.options in _UNLIMITED_SIZES.values() else rule.options,
+            options=large if rule.target == HOME and _is_default(rule) else rule.options,
         )
         for rule in rules
         if not is_inside(rule.target, release)
@@ -108,8 +130,12 @@ def for_setup(rules: list[PathRule], release: str) -> list[PathRule]:
     return [*rules, PathRule(RuleKind.HOST, release, release)] if rules else []
 
 
+def _is_default(rule: PathRule) -> bool:
+    return rule.kind == RuleKind.TMPFS and rule.optional
+
+
 def _system_rules(
-    container: api.ContainerSpec, options: ServiceOptions, paths: Paths, sizes: Mapping[str, str]
+    container: api.ContainerSpec, options: ServiceOptions, paths: Paths
 ) -> Iterator[PathRule]:
     if options.sandbox:
         yield from _optional(RuleKind.PRIVATE, paths.private, read_only=True)
@@ -117,10 +143,8 @@ def _system_rules(
         yield from map(_empty_directory, _SERVICE_DATA)
         yield from _optional(RuleKind.HOST, ["/", *_SYSTEM_DATA], read_only=True)
         yield PathRule(RuleKind.PROC, "/proc", read_only=True)
-        yield PathRule(
-            RuleKind.TMPFS, "/dev/shm", executable=True, options=sizes.get("/dev/shm", "")
-        )
-        yield PathRule(RuleKind.TMPFS, _POSTGRESQL_SOCKETS, optional=True, options="size=1m")
+        smallest = temporary_sizes.mount_options(0)
+        yield PathRule(RuleKind.TMPFS, _POSTGRESQL_SOCKETS, optional=True, options=smallest)
     else:
         if container.read_only:
             yield PathRule(RuleKind.HOST, "/", read_only=True)
@@ -129,10 +153,15 @@ def _system_rules(
             yield from _optional(RuleKind.HOST, ["/dev/shm", "/dev/mqueue", "/dev/hugepages"])
     if options.sandbox or options.private_devices:
         yield from _device_rules()
+    yield from _temporary_rules(options)
+
+
+def _temporary_rules(options: ServiceOptions) -> Iterator[PathRule]:
+    if options.sandbox:
+        yield PathRule(RuleKind.TMPFS, "/dev/shm", executable=True)
     if options.sandbox or options.private_tmp:
         for path in ("/tmp", "/var/tmp"):
-            size = sizes.get(path, "")
-            yield PathRule(RuleKind.TMPFS, path, optional=True, executable=True, options=size)
+            yield PathRule(RuleKind.TMPFS, path, optional=True, executable=True)
 
 
 def _device_rules() -> Iterator[PathRule]:

@@ -8,6 +8,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api.runtime import confinement
 from swarmd.api.runtime.confinement import Level
+from swarmd.clock import Clock
 from swarmd.config import NodeConfig
 from swarmd.state.artifact_dirs import ArtifactDirs, make_traversable
 from swarmd.state.state_dir import StateDir
@@ -17,6 +18,7 @@ from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor import resolver
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.sandbox import Paths
+from workers.agent.executors.supervisor.temporary_space import TemporarySpace
 
 _PRIVATE: Final = (
     *("/run", "/dev/shm"),  # noqa: S108 - sockets and secrets appear there at any time
@@ -27,8 +29,11 @@ _PRIVATE: Final = (
 class SandboxHost:
     """The facts about this node that confined tasks depend on."""
 
-    def __init__(self, link: Link, state_dir: StateDir, config: NodeConfig | None) -> None:
+    def __init__(
+        self, link: Link, state_dir: StateDir, config: NodeConfig | None, clock: Clock
+    ) -> None:
         self._link = link
+        self.temporary = TemporarySpace(link, clock)
         self._apps = ArtifactDirs(state_dir)
         self._private = [*map(Path, _PRIVATE), state_dir.root, self._apps.root]
         if config is not None:
@@ -57,7 +62,12 @@ class SandboxHost:
         supervisord = Path(self._link.url.removeprefix("unix://")).parent
         private = [*self._private, *([supervisord] if supervisord.is_absolute() else [])]
         canonical = sorted(set(map(os.path.realpath, private)))
-        return Paths(canonical, resolver.linked_path(), copies=str(self._apps.writable))
+        return Paths(
+            canonical,
+            resolver.linked_path(),
+            copies=str(self._apps.writable),
+            reserve=self.temporary.reserve,
+        )
 
     def _support(self) -> tuple[list[Level], str]:
         """Return the available levels, and why the others are not."""

@@ -22,6 +22,7 @@ from swarmd.api.runtime import replica_data
 from swarmd.api.settings import options
 from swarmd.artifacts.limits import ArtifactError
 from swarmd.concurrency import OwnedTasks, cancel_and_wait, time_limit, wait_any
+from swarmd.system.host_memory import available_bytes
 from workers.agent.artifacts.cache import ArtifactCache, Request
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import GoneError, InProgressError, RejectedError, TemporaryError
@@ -216,7 +217,8 @@ class TaskFiles:
         self._check_code_directory(release)
         limits = self._setup_limits(settings)
         setup = _setup_settings(settings, release, self._code_directory(release), limits)
-        setup = replace(setup, path_rules=sandbox.for_setup(setup.path_rules, self.release_path))
+        rules = sandbox.for_setup(setup.path_rules, self.release_path, available_bytes())
+        setup = replace(setup, path_rules=rules)
         timeout = options.of_task(self._task).artifact_setup_timeout
         await asyncio.to_thread(Path(setup.started_mark).unlink, missing_ok=True)
         await write_credentials()

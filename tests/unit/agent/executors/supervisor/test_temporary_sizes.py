@@ -1,0 +1,25 @@
+"""The sizes of temporary directories never add up to the node's memory."""
+
+import pytest
+
+from workers.agent.executors.supervisor.temporary_sizes import Pool
+
+MEMORY = 256 << 20
+
+
+@pytest.mark.parametrize("writers", [1, 2, 10])
+def test_full_directories_leave_memory_and_room_for_a_neighbour(writers):
+    own = 0
+    for _ in range(100):
+        pool = Pool(MEMORY - writers * own, writers * own, 0, writers + 1)
+        own += pool.room(own)
+        assert writers * own + pool.room() <= MEMORY * 2 / 3
+    assert own == pytest.approx(MEMORY * 2 / 3 / (writers + 2))
+    assert pool.room() > 2 << 20
+
+
+def test_tasks_that_have_not_started_share_the_pool():
+    reserved = 0
+    for tasks in range(1, 200):
+        reserved += Pool(MEMORY, 0, reserved, tasks).room()
+    assert reserved <= MEMORY * 2 / 3
