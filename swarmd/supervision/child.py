@@ -11,6 +11,7 @@ from swarmd import logs
 from swarmd.ipc import messages
 from swarmd.ipc.messages import BadMessageError, Down, Up
 from swarmd.ipc.pipe import LineReader, LineWriter
+from swarmd.supervision import starvation
 from swarmd.supervision.command import Command, import_error, worker_environment
 from swarmd.supervision.exits import wait_for_exit
 from swarmd.supervision.restarts import Limits
@@ -34,6 +35,9 @@ class Child(Protocol):
 
     def kill(self) -> None:
         """Send SIGKILL."""
+
+    def measure_starvation(self) -> starvation.LostSeconds:
+        """Begin to measure the time that the process loses to a slow host."""
 
     async def wait(self) -> int:
         """Wait for the exit and all messages. Return the status, or the negated signal number."""
@@ -118,6 +122,9 @@ class Process:
 
     def kill(self) -> None:
         self._handle.send_signal(signal.SIGKILL)
+
+    def measure_starvation(self) -> starvation.LostSeconds:
+        return starvation.measure(self.pid)
 
     async def wait(self) -> int:
         return await asyncio.shield(self._exit)

@@ -16,6 +16,7 @@ from swarmd.supervision.restarts import Limits
 log = logs.get_logger(__name__)
 _STALL_SECONDS: Final = 1.0
 _SHORT_SLEEPS: Final = 3
+_MIN_SLEEP_SECONDS: Final = 0.05
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +49,6 @@ class ProcessMonitor:
         self._limits = limits
         self._grace_seconds = grace_seconds
         self._clock = clock
-        self._last_message_at = clock.monotonic()
         self._has_message = asyncio.Event()
         self._has_reported = False
         self._ready_at: float | None = None
@@ -95,25 +95,27 @@ class ProcessMonitor:
     def _handle_message(self, message: Up) -> None:
         self._has_reported = True
         self._has_message.set()
-        self._last_message_at = self._clock.monotonic()
         if isinstance(message, Ready) and self._ready_at is None:
-            self._ready_at = self._last_message_at
+            self._ready_at = self._clock.monotonic()
         elif isinstance(message, Failed):
             self._failed = message
         self._on_message(message)
 
     async def _watch_heartbeats(self) -> None:
-        """Kill the child if its event loop is blocked or never starts."""
-        while (remaining := self._timeout - (self._clock.monotonic() - self._last_message_at)) > 0:
-            sleep_start = self._clock.monotonic()
+        """Kill the child if its event loop is blocked or never starts, but not for a slow host."""
+        silence = 0.0
+        while (remaining := self._timeout - silence) > _MIN_SLEEP_SECONDS:
+            sleep_start, lost_seconds = self._clock.monotonic(), self._child.measure_starvation()
             # Short sleeps at the end reveal a pause of the whole host that ends near the deadline.
             delay = max(min(remaining, _STALL_SECONDS), remaining - _SHORT_SLEEPS * _STALL_SECONDS)
             self._has_message.clear()
             await wait_event(self._has_message, self._clock, delay)
+            elapsed = self._clock.monotonic() - sleep_start
             # If this process itself was stopped or starved, heartbeats may be unread: read first.
-            was_stalled = self._clock.monotonic() - sleep_start - delay > _STALL_SECONDS
-            if was_stalled or self._has_message.is_set():
-                self._last_message_at = self._clock.monotonic()
+            if elapsed - delay > _STALL_SECONDS or self._has_message.is_set():
+                silence = 0.0
+            else:
+                silence += elapsed - lost_seconds(elapsed)
         self._failed = Failed(f"sent no heartbeat for {self._timeout:g} s")
         log.error(
             "killing unresponsive subprocess", extra=logs.fields(worker=self._name, pid=self.pid)

@@ -16,12 +16,14 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from swarmd import logs
-from swarmd.concurrency import time_limit
+from swarmd.concurrency import time_limit, wait_readable
+from swarmd.supervision import starvation
 from swarmd.supervision.template_process import TemplateProcess, source_mtime, start
 from swarmd.system.libc import LIBC
 
 log = logs.get_logger(__name__)
 _IMPORT_SECONDS: Final = 20.0
+_SAMPLE_SECONDS: Final = 1.0
 _FORK_SECONDS: Final = 2.0
 _EXIT_SECONDS: Final = 1.0
 IDLE_TIMEOUT_SECONDS: Final = 60.0
@@ -72,12 +74,7 @@ class Template:
                 IDLE_TIMEOUT_SECONDS, self.close
             )
             try:
-                link = self._connect()
-                link.send(json.dumps({"module": module}).encode())
-                async with time_limit(_IMPORT_SECONDS):
-                    _parse_response(
-                        await asyncio.get_running_loop().sock_recv(link, _MAX_RESPONSE_BYTES)
-                    )
+                await _import(self._connect(), module)
             except OSError as error:
                 self._handle_failure(error)
             except BaseException:
@@ -109,13 +106,13 @@ class Template:
         else:
             self._stop_server()
 
-    def _connect(self) -> socket.socket:
-        """Return the template's socket, restarting it if the code on disk has changed."""
+    def _connect(self) -> TemplateProcess:
+        """Return the template, restarting it if the code on disk has changed."""
         if self._server is not None and self._server.code_mtime != source_mtime():
             self._stop_server()
         if self._server is None:
             self._server = start(self._environment)
-        return self._server.link
+        return self._server
 
     def _handle_failure(self, error: OSError) -> None:
         if not self._closed:
@@ -132,6 +129,21 @@ class Template:
             process.kill()
             with contextlib.suppress(subprocess.TimeoutExpired):  # it may be stuck in disk I/O
                 process.wait(_EXIT_SECONDS)
+
+
+async def _import(server: TemplateProcess, module: str) -> None:
+    """Request an import. On a slow host, executing each subprocess would take even longer."""
+    server.link.send(json.dumps({"module": module}).encode())
+    remaining = _IMPORT_SECONDS
+    while remaining > 0:
+        lost_seconds = starvation.measure(server.process.pid)
+        with contextlib.suppress(TimeoutError):
+            async with time_limit(_SAMPLE_SECONDS):
+                await wait_readable(server.link.fileno())
+            _parse_response(server.link.recv(_MAX_RESPONSE_BYTES))
+            return
+        remaining -= _SAMPLE_SECONDS - lost_seconds(_SAMPLE_SECONDS)
+    raise TimeoutError("the template process is not responding")
 
 
 def _fork(

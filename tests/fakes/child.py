@@ -37,6 +37,9 @@ class FakeChild:
         if not self._exit_status.done():
             self._exit_status.set_result(status)
 
+    def measure_starvation(self) -> Callable[[float], float]:
+        return lambda _: 0.0
+
     async def wait(self) -> int:
         return await asyncio.shield(self._exit_status)
 

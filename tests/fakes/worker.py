@@ -2,7 +2,8 @@
 
 The behaviours are late-ready and slow-stop (0.5 s each), refuse, corrupt, fail, lose-etcd,
 ignore-stop, start-child, and role=worker or role=manager to set the reported role. SIGUSR1 blocks
-the event loop. Events are appended to the file `journal` in the state directory.
+the event loop, SIGUSR2 keeps it busy briefly, and SIGALRM makes it spin.
+Events are appended to the file `journal` in the state directory.
 """
 
 import asyncio
@@ -19,11 +20,20 @@ from workers.common.program import run_worker
 NAME, *BEHAVIOUR = sys.argv[1:]
 
 
+def compute(journal: Path, cpu_seconds: float) -> None:
+    end = time.process_time() + cpu_seconds
+    while time.process_time() < end:
+        pass
+    record(journal, "computed")
+
+
 async def main(link: ParentLink) -> None:
     journal = Path(link.config.state_dir) / "journal"
     record(journal, "started")
     # Block the event loop, so that the process neither sends nor receives messages.
     asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, time.sleep, 60)
+    asyncio.get_running_loop().add_signal_handler(signal.SIGUSR2, compute, journal, 0.2)
+    asyncio.get_running_loop().add_signal_handler(signal.SIGALRM, compute, journal, 60)
     if "refuse" in BEHAVIOUR:
         raise CannotBootError("invalid --listen-remote-api")
     if "corrupt" in BEHAVIOUR:
