@@ -19,6 +19,7 @@ from workers.common.nftables import tables
 from workers.common.nftables.netlink import (
     FAMILY_LENGTH,
     NETFILTER,
+    NFTABLES,
     parse_attributes,
     parse_messages,
 )
@@ -26,7 +27,6 @@ from workers.common.nftables.tables import Table
 
 log = get_logger(__name__)
 _GROUP: Final = 1 << 6  # NFNLGRP_NFTABLES
-_NFTABLES: Final = 10
 _GENERATION: Final = 15  # NFT_MSG_NEWGEN, the last event of a transaction
 _NAME, _PID, _PROGRAM = 1, 2, 3
 _FAMILIES: Final = {"inet": 1, "ip": 2, "bridge": 7, "ip6": 10}
@@ -92,7 +92,7 @@ class TableEvents:
     def _parse(self, data: bytes) -> list[str]:
         writers = []
         for kind, payload in parse_messages(data):
-            if kind >> 8 != _NFTABLES:
+            if kind >> 8 != NFTABLES:
                 continue
             attributes = parse_attributes(payload[FAMILY_LENGTH:])
             if kind & 0xFF != _GENERATION:

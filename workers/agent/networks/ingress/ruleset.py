@@ -31,8 +31,7 @@ MARK_MASK: Final = 0xFF000000
 REPLY_BIT: Final = 0x01000000
 """Part of MARK, but cleared in the packet mark of a request."""
 FORWARD_ADDRESS: Final = "240.93.0.1"
-_LOCAL_ZONE: Final = 0xFFFF  # conntrack zone of connections from local containers
-LOCAL_ZONE_RULE: Final = f'iifname "sw*" fib daddr type local ct original zone set {_LOCAL_ZONE}'
+LOCAL_ZONE: Final = 0xFFFF  # conntrack zone of connections from local containers
 _RETURNED_TTL: Final = 6
 _PORT: Final = "meta l4proto . th dport"
 _FORWARDED: Final = f"ct direction original ct mark & {MARK_MASK:#x} == {MARK:#x}"
@@ -198,7 +197,7 @@ def _build_fixed_chains(plan: Plan) -> dict[str, Chain]:
             (
                 'iifname "sw*" ip daddr 127.0.0.0/8 drop',
                 *_zone_rules(plan),
-                LOCAL_ZONE_RULE,
+                f'iifname "sw*" fib daddr type local ct original zone set {LOCAL_ZONE}',
             ),
             "type filter hook prerouting priority -300;",
         ),
@@ -219,7 +218,7 @@ def _build_fixed_chains(plan: Plan) -> dict[str, Chain]:
             (
                 f"{to_bridge} ip saddr 127.0.0.0/8 {snat}",
                 f"{to_bridge} ct status dnat ip saddr . ct mark @sw-itself {snat}",
-                f"{to_bridge} ct status dnat ct original zone {_LOCAL_ZONE} {snat}",
+                f"{to_bridge} ct status dnat ct original zone {LOCAL_ZONE} {snat}",
             ),
             "type nat hook postrouting priority 95;",
         ),
