@@ -65,7 +65,7 @@ class NodeFacts:
     remote_addr: str = ""
     quorum: bool = False  # the store is shared with other managers
     web: bool = False  # the node has HTTP listeners
-    networked: bool = False  # the node has overlay networks with services
+    networked: bool = False  # a task on this node uses the DNS server
     locked: str = ""  # the reason, if the node is locked
     unlock_key: str = field(default="", repr=False)
     has_tasks: bool | None = None  # None until the agent has reported them

@@ -47,10 +47,10 @@ class DnsClient:
 class DnsClients:
     """The address symlinks on the node's tmpfs, and their copies on disk."""
 
-    def __init__(self, state_dir: StateDir) -> None:
+    def __init__(self, state_dir: StateDir, *, reads_disk: bool = True) -> None:
         self._dirs = TaskDirs(state_dir)
         roots = dict.fromkeys((self._dirs.volatile, state_dir))
-        self._directories = [root.dns_clients for root in roots]
+        self._directories = [root.dns_clients for root in roots][: None if reads_disk else 1]
         self._saved: dict[str, str] = {}  # A task of an older release has only a copy on disk.
         for directory in self._directories[1:]:
             with contextlib.suppress(OSError):

@@ -1,6 +1,6 @@
 """The dynamic ports that this node has assigned to host processes.
 
-The agent records them before a process starts, and the DNS subprocess redirects the task's address
+The agent records them before a process starts, and the DNS server redirects the task's address
 and service port to them. Service discovery alone is not enough: it adds a task too late for its
 first clients, and removes it too early for its last.
 """

@@ -3,7 +3,7 @@
 nftables redirects port 53 of the node's overlay addresses to this server. It answers queries for
 services and tasks, and forwards all others to the host's DNS servers.
 
-The server is a separate process, so it keeps working while the agent restarts, and a crash affects
-nothing else. It reads the routing view that the agent saves, and the DNS scope of each task
-(`swarmd.state.dns_clients`).
+If a task uses it, the server is a separate process, so it keeps working while the agent restarts.
+Otherwise it runs in the agent. It reads the routing view that the agent saves, and the DNS scope of
+each task (`swarmd.state.dns_clients`).
 """

@@ -6,14 +6,15 @@ from swarmd.clock import SystemClock
 from swarmd.ipc.messages import Ready, Status
 from swarmd.ipc.parent_link import ParentLink
 from swarmd.logs import fields, get_logger
+from swarmd.state.dns_clients import DnsClients
 from swarmd.state.state_dir import StateDir
 from workers.common.program import run_worker
 from workers.common.reconcile import reporting_to
 from workers.names import standby
-from workers.names.redirect import Redirect, remove
+from workers.names.redirect import Redirect, remove_if_unused
 from workers.names.server import Server
 from workers.names.setup import create_resolver, load_snapshot
-from workers.names.shared_address import SHARED_ADDRESS, SharedAddress, is_used_by_host
+from workers.names.shared_address import SharedAddress
 from workers.names.state_files import watch_file
 
 log = get_logger(__name__)
@@ -31,14 +32,12 @@ async def main(link: ParentLink) -> None:
         with reporting_to(report):
             await _serve(link, state_dir)
     finally:
-        snapshot = load_snapshot(state_dir)
-        if snapshot.is_known and not (snapshot.discovery.services or snapshot.discovery.tasks):
-            await remove()
+        await remove_if_unused(load_snapshot(state_dir))
 
 
 async def _serve(link: ParentLink, state_dir: StateDir) -> None:
     clock = SystemClock()
-    resolver = create_resolver(state_dir, clock)
+    resolver = create_resolver(load_snapshot(state_dir), DnsClients(state_dir), clock)
     sockets = await asyncio.to_thread(standby.take_over, state_dir)
     async with (
         Server(resolver, shared_address=SharedAddress(state_dir), sockets=sockets) as server,
@@ -48,12 +47,7 @@ async def _serve(link: ParentLink, state_dir: StateDir) -> None:
 
         def reload() -> None:
             resolver.snapshot = load_snapshot(state_dir, resolver.snapshot)
-            if not resolver.snapshot.node_id:
-                return  # keep the rules of the previous server
-            addresses = set(resolver.snapshot.network_by_address)
-            if addresses and not is_used_by_host():
-                addresses.add(SHARED_ADDRESS)
-            redirect.update(addresses, resolver.snapshot.dynamic_ports())
+            redirect.follow(resolver.snapshot)
 
         with watch_file(state_dir.discovery, reload):
             reload()  # the file may have changed before the watch was set up

@@ -21,6 +21,8 @@ from swarmd.state.dynamic_ports import PortMappings
 from workers.common.nftables.rules import ManagedTable, delete_table
 from workers.common.nftables.tables import Chain, Elements, Table
 from workers.common.reconcile import ReconcileLoop
+from workers.names.shared_address import SHARED_ADDRESS, is_used_by_host
+from workers.names.snapshots import Snapshot
 
 _NAME: Final = "swarmd-names"
 
@@ -65,8 +67,13 @@ class Redirect:
         self._has_input = False
         self._loop = ReconcileLoop("install DNS redirect rules", self._reconcile, clock)
 
-    def update(self, addresses: Collection[str], dynamic_ports: PortMappings) -> None:
-        """Set the node's addresses and dynamic ports."""
+    def follow(self, snapshot: Snapshot) -> None:
+        """Redirect the node's addresses and dynamic ports."""
+        if not snapshot.node_id:
+            return  # keep the rules of the previous server
+        addresses, dynamic_ports = set(snapshot.network_by_address), snapshot.dynamic_ports()
+        if addresses and not is_used_by_host():
+            addresses.add(SHARED_ADDRESS)
         self._desired = build_table(addresses, self._port, dynamic_ports) if addresses else None
         self._has_input = True
         self._loop.wake()
@@ -84,6 +91,12 @@ class Redirect:
     async def _reconcile(self, _is_resync: bool) -> None:
         if self._has_input:
             await self._table.apply(self._desired)
+
+
+async def remove_if_unused(snapshot: Snapshot) -> None:
+    """Delete the table unless a service or task may remain."""
+    if snapshot.is_known and not (snapshot.discovery.services or snapshot.discovery.tasks):
+        await remove()
 
 
 async def remove() -> None:

@@ -17,12 +17,12 @@ from workers.names.snapshots import Snapshot
 from workers.names.state_files import read_discovery
 
 
-def create_resolver(state_dir: StateDir, clock: Clock) -> Resolver:
-    """Return a resolver with the node's last discovery data."""
+def create_resolver(snapshot: Snapshot, clients: DnsClients, clock: Clock) -> Resolver:
+    """Return a resolver that forwards external names to the host's servers."""
     forwarder = Forwarder(
         clock, random.SystemRandom(), lambda: resolver.snapshot.network_by_address
     )
-    resolver = Resolver(load_snapshot(state_dir), DnsClients(state_dir), forwarder)
+    resolver = Resolver(snapshot, clients, forwarder)
     return resolver
 
 

@@ -25,7 +25,7 @@ from swarmd.launcher import python_command
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.state_dir import StateDir
 from workers.names.server import Server, Sockets
-from workers.names.setup import create_resolver
+from workers.names.setup import create_resolver, load_snapshot
 from workers.names.shared_address import SharedAddress
 
 _PROCESS_CHECK_SECONDS: Final = 300
@@ -79,7 +79,7 @@ async def _serve(state_dir: StateDir, listener: socket.socket, sockets: Sockets)
     clock, clients = SystemClock(), DnsClients(state_dir)
     has_successor = asyncio.Event()
     asyncio.get_running_loop().add_reader(listener, has_successor.set)
-    resolver = create_resolver(state_dir, clock)
+    resolver = create_resolver(load_snapshot(state_dir), clients, clock)
     async with Server(resolver, shared_address=SharedAddress(state_dir), sockets=sockets):
         for seconds in itertools.count(1):
             await wait_event(has_successor, clock, 1)

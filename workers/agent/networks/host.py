@@ -7,7 +7,10 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 
 from swarmd import api
+from swarmd.api.protos.discovery_pb2 import FollowResponse
 from swarmd.clock import Clock
+from swarmd.concurrency import Watched
+from swarmd.state.dns_clients import DnsClients
 from swarmd.state.dynamic_ports import DynamicPorts, PortMappings
 from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import replace_file, swap_file
@@ -23,6 +26,7 @@ from workers.agent.networks.overlay.firewall import DockerFirewall
 from workers.agent.networks.overlay.keeper import ConnectionKeeper
 from workers.agent.networks.overlay.kernel import Kernel
 from workers.common.nftables.rules import ManagedTable
+from workers.names import embedded
 
 
 class CacheFile:
@@ -71,6 +75,11 @@ class NetworkHost:
 
     def docker_firewall(self, clock: Clock) -> DockerFirewall:
         return DockerFirewall(clock)
+
+    async def serve_dns(
+        self, view: Watched[FollowResponse], clients: DnsClients, clock: Clock
+    ) -> None:
+        await embedded.serve(view, clients, clock)
 
     # Addresses and routes
 

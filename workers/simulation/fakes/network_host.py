@@ -79,6 +79,9 @@ class SimulatedNetworkHost(NetworkHost):
     def table(self, name: str, family: str = "ip") -> SimulatedTable:
         return SimulatedTable(name, self.kernel, self._notify)
 
+    async def serve_dns(self, *_: Any, **__: Any) -> None:
+        await asyncio.Event().wait()
+
     def _notify(self) -> None:
         self.on_change()
 
