@@ -3,16 +3,16 @@
 import asyncio
 import contextlib
 import errno
-from collections import defaultdict
 from pathlib import Path
 from typing import Final, Protocol
+from weakref import WeakValueDictionary
 
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.data_pb2 import DataCall, DataDirectory, DataStamp
 from swarmd.api.runtime import replica_data
-from swarmd.concurrency import OwnedTasks, wait_any
+from swarmd.concurrency import wait_any
 from swarmd.errors import FailedPreconditionError, NotFoundError, SwarmError, UnimplementedError
 from swarmd.rpc.node_calls import NodeStream, decode
 from swarmd.system.commands import CommandError
@@ -43,15 +43,16 @@ class DataHandler:
         self._tasks = task_set
         self._reporter = reporter
         self._hostname = hostname
-        self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
-        self._deletions: defaultdict[str, OwnedTasks] = defaultdict(OwnedTasks)
+        # A lock exists only while a call refers to it.
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._deletions: dict[str, asyncio.Future[None]] = {}
 
     async def discard_partial_copies(self) -> None:
         """Free the space of the copies and deletions that an earlier agent did not finish."""
         with contextlib.suppress(OSError):  # The next call for that directory reports the error.
             found = await asyncio.to_thread(lambda: list(directories.find(self._reporter.dirs)))
             for directory in found:
-                async with self._locks[directory.replica]:
+                async with self._lock(directory.replica):
                     await asyncio.to_thread(directory.discard_partial)
 
     async def __call__(self, request: bytes, stream: NodeStream) -> None:
@@ -61,14 +62,18 @@ class DataHandler:
             if call.action == DataCall.MEASURE:
                 await stream.send((await _measure(self._tools, directory)).SerializeToString())
                 return
-            async with self._locks[call.replica]:
-                await self._deletions[call.replica].join()  # Its thread outlives a cancelled call.
+            async with self._lock(call.replica):
+                if deletion := self._deletions.get(call.replica):
+                    await wait_any([deletion])  # Its thread outlives a cancelled call.
                 await self._perform(call, directory, stream)
         except OSError as error:
             path = error.filename or directory.path
             raise FailedPreconditionError(f"{path}: {error.strerror or error}") from error
         with contextlib.suppress(SwarmError, OSError):  # The reporter tries again.
             await self._reporter.report()
+
+    def _lock(self, replica: str) -> asyncio.Lock:
+        return self._locks.setdefault(replica, asyncio.Lock())
 
     async def _perform(self, call: DataCall, directory: Directory, stream: NodeStream) -> None:
         match call.action:
@@ -95,7 +100,9 @@ class DataHandler:
                 await self._rename(directory, Directory(self._reporter.dirs, call.successor))
             case DataCall.REMOVE:
                 self._require_unused(directory)
-                deletion = self._deletions[call.replica].start(asyncio.to_thread(directory.remove))
+                deletion = asyncio.get_running_loop().run_in_executor(None, directory.remove)
+                self._deletions[call.replica] = deletion
+                deletion.add_done_callback(lambda _: self._deletions.pop(call.replica))
                 await wait_any([deletion])
                 deletion.result()
             case _:
@@ -107,9 +114,9 @@ class DataHandler:
         await asyncio.to_thread(directory.create)
 
     async def _rename(self, directory: Directory, target: Directory) -> None:
-        if self._locks[target.replica].locked() or await asyncio.to_thread(target.partial.exists):
+        if self._lock(target.replica).locked() or await asyncio.to_thread(target.partial.exists):
             raise FailedPreconditionError(f"{target.path} is being copied or deleted: try again")
-        async with self._locks[target.replica]:
+        async with self._lock(target.replica):
             await asyncio.to_thread(self._require_room, target, 0)
             self._require_unused(target)
             await asyncio.to_thread(_rename, directory, target)
