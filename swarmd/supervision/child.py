@@ -11,11 +11,11 @@ from swarmd import logs
 from swarmd.ipc import messages
 from swarmd.ipc.messages import BadMessageError, Down, Up
 from swarmd.ipc.pipe import LineReader, LineWriter
-from swarmd.supervision import starvation
 from swarmd.supervision.command import Command, import_error, worker_environment
 from swarmd.supervision.exits import wait_for_exit
 from swarmd.supervision.restarts import Limits
 from swarmd.supervision.template import ForkedProcess, Template
+from swarmd.system import starvation
 
 MessageHandler = Callable[[Up], None]
 ProcessHandle = ForkedProcess | subprocess.Popen[bytes]

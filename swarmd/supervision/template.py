@@ -16,14 +16,13 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from swarmd import logs
-from swarmd.concurrency import time_limit, wait_readable
-from swarmd.supervision import starvation
+from swarmd.concurrency import first_of, wait_readable
 from swarmd.supervision.template_process import TemplateProcess, source_mtime, start
+from swarmd.system import starvation
 from swarmd.system.libc import LIBC
 
 log = logs.get_logger(__name__)
 _IMPORT_SECONDS: Final = 20.0
-_SAMPLE_SECONDS: Final = 1.0
 _FORK_SECONDS: Final = 2.0
 _EXIT_SECONDS: Final = 1.0
 IDLE_TIMEOUT_SECONDS: Final = 60.0
@@ -74,7 +73,11 @@ class Template:
                 IDLE_TIMEOUT_SECONDS, self.close
             )
             try:
-                await _import(self._connect(), module)
+                process, link, _ = self._connect()
+                link.send(json.dumps({"module": module}).encode())
+                timeout = starvation.expire(process.pid, _IMPORT_SECONDS)
+                await first_of(wait_readable(link.fileno()), timeout)
+                _parse_response(link.recv(_MAX_RESPONSE_BYTES))
             except OSError as error:
                 self._handle_failure(error)
             except BaseException:
@@ -129,21 +132,6 @@ class Template:
             process.kill()
             with contextlib.suppress(subprocess.TimeoutExpired):  # it may be stuck in disk I/O
                 process.wait(_EXIT_SECONDS)
-
-
-async def _import(server: TemplateProcess, module: str) -> None:
-    """Request an import. On a slow host, executing each subprocess would take even longer."""
-    server.link.send(json.dumps({"module": module}).encode())
-    remaining = _IMPORT_SECONDS
-    while remaining > 0:
-        lost_seconds = starvation.measure(server.process.pid)
-        with contextlib.suppress(TimeoutError):
-            async with time_limit(_SAMPLE_SECONDS):
-                await wait_readable(server.link.fileno())
-            _parse_response(server.link.recv(_MAX_RESPONSE_BYTES))
-            return
-        remaining -= _SAMPLE_SECONDS - lost_seconds(_SAMPLE_SECONDS)
-    raise TimeoutError("the template process is not responding")
 
 
 def _fork(

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from swarmd.system import cgroup_files
+from tests.fakes.running_node import eventually
 from workers.agent.executors.supervisor.cgroup import V2, limit_files, parse_mounts, parse_own
 from workers.agent.executors.supervisor.messages import Limits
 
@@ -37,7 +38,7 @@ def limited(limits: Limits) -> Iterator[Path]:
                 (cgroup / name).write_text(value)
         yield cgroup
     finally:
-        dissolve(cgroup)
+        eventually(lambda: dissolve(cgroup) or not cgroup.exists())  # Exiting members cannot move.
 
 
 def join(cgroup: Path, pid: int = 0) -> None:

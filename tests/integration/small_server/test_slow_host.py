@@ -3,12 +3,14 @@
 import asyncio
 import os
 import signal
+from pathlib import Path
 
 import pytest
 
 from swarmd.supervision import template, template_process
 from tests.fakes.running_node import SHORT_TIMEOUTS, RunningNode, eventually, is_alive
 from tests.support import cgroups
+from workers.agent.executors.supervisor import private_supervisord
 from workers.agent.executors.supervisor.messages import Limits
 
 
@@ -56,3 +58,14 @@ def test_template_finishes_its_imports(monkeypatch, caplog):
         monkeypatch.setattr(template_process, "_ARGV", cgroups.wrap(cgroup, template_process._ARGV))
         asyncio.run(prepare())
     assert "cannot fork" not in caplog.text
+
+
+async def test_supervisord_is_not_killed_while_it_starts(monkeypatch):
+    command = private_supervisord.python_command("supervisor.supervisord", "--version")
+    with cgroups.limited(Limits(cpus=0.05)) as cgroup:
+        monkeypatch.setattr(private_supervisord, "_START_TIMEOUT", 1)
+        monkeypatch.setattr(
+            private_supervisord, "python_command", lambda *_: cgroups.wrap(cgroup, command)
+        )
+        monkeypatch.setattr(private_supervisord, "_write_config", str)
+        await private_supervisord.start(Path("unused"))

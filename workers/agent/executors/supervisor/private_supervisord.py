@@ -10,10 +10,11 @@ import resource
 from pathlib import Path
 from typing import Final
 
-from swarmd.concurrency import time_limit
+from swarmd.concurrency import first_of
 from swarmd.launcher import python_command
 from swarmd.state import supervisord_files
 from swarmd.state.state_dir import make_socket_directory, update_file, usual_supervisord_socket
+from swarmd.system import starvation
 from swarmd.system.escaping import supervisor_value
 from workers.agent.executors.errors import TemporaryError
 
@@ -66,8 +67,7 @@ async def start(directory: Path) -> None:
     except (OSError, ValueError) as error:
         raise TemporaryError(f"supervisord did not start: {error}") from error
     try:
-        async with time_limit(_START_TIMEOUT):
-            status, output = await execute("-c", str(config))
+        status, output = await execute("-c", str(config))
     except TimeoutError as error:
         raise TemporaryError("timed out waiting for supervisord to start") from error
     if status:
@@ -75,7 +75,10 @@ async def start(directory: Path) -> None:
 
 
 async def execute(*options: str) -> tuple[int, str]:
-    """Run supervisord until it daemonizes or fails, and return its exit status and output."""
+    """Run supervisord until it daemonizes or fails, and return its exit status and output.
+
+    Raise TimeoutError if it hangs.
+    """
     temporary = await asyncio.to_thread(supervisord_files.temporary_variables)
     process = await asyncio.create_subprocess_exec(
         *python_command("supervisor.supervisord", *options),
@@ -87,7 +90,9 @@ async def execute(*options: str) -> tuple[int, str]:
         env=environment() | temporary,
     )
     try:
-        output, _ = await process.communicate()
+        output, _ = await first_of(
+            process.communicate(), starvation.expire(process.pid, _START_TIMEOUT)
+        )
     finally:
         if process.returncode is None:  # Timed out or cancelled.
             process.kill()

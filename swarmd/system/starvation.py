@@ -4,17 +4,19 @@ A process that waits for a CPU or for its pages is charged only the CPU time tha
 spins therefore still uses up its timeout, and so does one that is blocked or stopped.
 """
 
+import asyncio
 import contextlib
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
+from typing import Final, NoReturn
 
 from swarmd.system import proc_stat
 
 LostSeconds = Callable[[float], float]
 """Receive the length of an interval that ends now, and return the part that the process lost."""
 _TICKS: Final = os.sysconf("SC_CLK_TCK")
+_SAMPLE_SECONDS: Final = 1.0
 
 
 def measure(pid: int) -> LostSeconds:
@@ -27,6 +29,16 @@ def measure(pid: int) -> LostSeconds:
         return max(0.0, elapsed - abs(cpu - cpu_before)) if is_working else 0.0
 
     return lost_seconds
+
+
+async def expire(pid: int, seconds: float) -> NoReturn:
+    """Raise TimeoutError once the process has had this much time."""
+    step = min(seconds, _SAMPLE_SECONDS)
+    while seconds > 0:
+        lost_seconds = measure(pid)
+        await asyncio.sleep(step)
+        seconds -= step - lost_seconds(step)
+    raise TimeoutError(f"process {pid} is not responding")
 
 
 def _counters(pid: int) -> tuple[float, int]:
