@@ -5,11 +5,16 @@ import gc
 import json
 import os
 import signal
+import sys
 import types
+import weakref
 from collections import Counter, deque
 from pathlib import Path
 
 SIGNAL = signal.SIGWINCH
+LIBRARY = "(library) "
+"""Marks threads, timers, pooled connections and the like, whose number varies with the load."""
+_LIBRARIES = (sys.stdlib_module_names - {"builtins", "functools"}) | {"docker", "urllib3"}
 _COLLECTIONS = (dict, list, set, frozenset, tuple, deque)
 
 
@@ -19,8 +24,12 @@ def count() -> Counter:
     gc.collect()
     counts = Counter()
     for item in gc.get_objects():
+        if type(item) is weakref.ref and item() is None:
+            continue  # sqlite3 keeps those of up to 200 closed cursors.
         owner, variables = _variables(item)
-        if type(item).__module__ != "builtins":
+        if str(type(item).__module__).partition(".")[0] in _LIBRARIES:
+            owner = LIBRARY + owner
+        if type(item) is types.CoroutineType or type(item).__module__ != "builtins":
             counts[owner] += 1
         for name, value in variables.items():
             if not str(name).startswith("__") and (size := _entries(value)):

@@ -46,12 +46,10 @@ BOUNDED = re.compile(
         History | _Entry                        # up to MAX_HISTORY_CHANGES
         | JournalPage | PageIndex | _Usage      # up to the journal's MAX_TOTAL_BYTES
         | Table | Index | SortedList            # hold those pages; other objects count by class
-        | NodeInfo.failures | GroupKey | deque  # for FAILURE_WINDOW_SECONDS
+        | NodeInfo.failures | GroupKey | \(library\)\ deque  # for FAILURE_WINDOW_SECONDS
         | _Search.released                      # up to the size of the subnet
         | Deadlines                             # until they are due
-    )\b
-    | agent:\ (Unix)?HTTP                       # the Docker client's connection pools
-    """,
+    )\b""",
     re.VERBOSE,
 )
 
@@ -138,7 +136,13 @@ def run_batch(node, batch: int) -> Counter:
 
 
 def grown(before: Counter, after: Counter) -> set[str]:
-    return {key for key, n in (after - before).items() if n >= ROUNDS and not BOUNDED.match(key)}
+    """Find growth by one in each round, or for a library's objects, by one for each kind."""
+    return {
+        key
+        for key, growth in (after - before).items()
+        if growth >= ROUNDS * (len(KINDS) if census.LIBRARY in key else 1)
+        and not BOUNDED.match(key)
+    }
 
 
 @pytest.mark.timeout(600)
