@@ -91,12 +91,14 @@ def main(
 
 def _print_medians(samples: dict[tuple[str, float | None], list[list[float]]]) -> None:
     load = f"load {os.getloadavg()[0]:.1f}"
-    table = Table(load, "swarmd", "supervisord", "ratio", "target", box=None, pad_edge=False)
+    table = Table(
+        load, "swarmd", "supervisord", "ratio", "to its best", "target", box=None, pad_edge=False
+    )
     for (case, target), columns in samples.items():
         own, plain = map(statistics.median, columns)
-        cells = f"{own:.3f} s", f"{plain:.3f} s", f"{own / plain:.2f}", f"{target or ''}"
-        table.add_row(case, *cells)
-    Console(width=100).print(table)
+        cells = f"{own:.3f} s", f"{plain:.3f} s", f"{own / plain:.2f}"
+        table.add_row(case, *cells, f"{own / min(columns[1]):.2f}", f"{target or ''}")
+    Console(width=110).print(table)
 
 
 def _enter_private_network() -> bool:

@@ -12,13 +12,14 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 import psutil
 
 from bench.daemon import TIMEOUT
-from bench.supervisord.managers import SLEEP, Manager, Program
+from bench.supervisord.managers import SLEEP, Manager, Program, cpu_seconds
 from swarmd.api.lifecycle import restarts
 
 PIPE: Final = "started"
@@ -27,6 +28,8 @@ _SCRIPT: Final = f"{_REPORT} && exec {SLEEP}"
 _MANUAL: Final = "autostart=false"
 _WORKERS: Final = 8
 _PROCESSES: Final = 200
+_SERVICES: Final = 100
+_STARTSECS: Final = 1
 _OUTPUT_MB: Final = 200
 _LISTINGS: Final = 5
 _LINE: Final = "x" * 99
@@ -50,8 +53,13 @@ class Cases:
         manager, count = self._manager, _WORKERS * self._scale
         web, worker = Program("web", _SCRIPT), Program("worker", _SCRIPT, count)
         self._edit(web, worker)
-        yield f"Start {count + 1} processes", 1.0, self._time(manager.apply, count + 1)
-        yield "Restart one program", 1.0, self._time(lambda: manager.control("restart", web), 1)
+        for name, action, reports in (
+            (f"Start {count + 1} processes", manager.apply, count + 1),
+            ("Restart one program", partial(manager.control, "restart", web), 1),
+        ):
+            seconds = self._time(action, reports)
+            yield name, 1.0, seconds
+            yield f"{name}, beyond startsecs", None, seconds - _STARTSECS
         seconds = self._time(lambda: manager.control("restart", worker), count)
         yield f"Restart {count} workers", 1.0, seconds
         self._edit(replace(worker, script=f"true && {_SCRIPT}"))
@@ -68,9 +76,13 @@ class Cases:
             ("logger", " to stdout_logfile", ("stdout_logfile=%(here)s/out.log",)),
         ):
             _warm_page_cache(self._manager.directory, 2 * size)
-            first, last, _ = self._start(Program(name, script, 1, (_MANUAL, *settings)), 2)
-            yield f"Write {size:,} MB{suffix}", 0.7, last
+            start = self._add(Program(name, script, 1, (_MANUAL, *settings)))
+            reader = [self._manager.supervisord().pid]
+            before = cpu_seconds(reader)
+            first, last, _ = self._observe(start, 2)
+            yield f"Write {size:,} MB{suffix}", 0.8, last
             yield f"Write {size:,} MB{suffix}, without the start", None, last - first
+            yield f"Write {size:,} MB{suffix}, the reader's CPU", 0.4, cpu_seconds(reader) - before
             os.sync()  # Keep the writeback out of the next case.
 
     def crash(self) -> Results:
@@ -85,9 +97,15 @@ class Cases:
     def many(self) -> Results:
         """Start many processes."""
         count = _PROCESSES * self._scale
-        _, executing, running = self._start(Program("many", _SCRIPT, count, (_MANUAL,)), count)
-        yield f"Start {count:,} processes, until executing", 0.8, executing
-        yield f"Start {count:,} processes, until running", None, running
+        start = self._add(Program("many", _SCRIPT, count, (_MANUAL,)))
+        yield from self._burst(f"Start {count:,} processes", 0.8, start, count)
+
+    def services(self) -> Results:
+        """Deploy many programs of one process each."""
+        count = _SERVICES * self._scale
+        self._add(Program("stopped", _SCRIPT, 1, (_MANUAL,)))
+        self._edit(*(Program(f"app{number}", _SCRIPT) for number in range(count)))
+        yield from self._burst(f"Deploy {count:,} services", 1.0, self._manager.apply, count)
 
     def failure(self) -> Results:
         """Check that a program that exits within `startsecs` fails the command."""
@@ -118,13 +136,24 @@ class Cases:
         (process,) = (item for item in processes if item.info["cwd"] == str(directory))
         return self._time(process.kill, 1)
 
-    def _start(self, program: Program, reports: int) -> tuple[float, float, float]:
-        """Return the seconds until the first report, the last one, and the command's end."""
+    def _add(self, program: Program) -> Callable[[], None]:
+        """Add a program that does not start automatically, and return its start command."""
         self._edit(program)
         self._manager.apply()
+        return partial(self._manager.control, "start", program)
+
+    def _burst(self, name: str, target: float, action: Callable[[], None], count: int) -> Results:
+        before = self._manager.total_cpu_seconds()
+        _, executing, running = self._observe(action, count)
+        yield f"{name}, until executing", target, executing
+        yield f"{name}, until running", None, running
+        yield f"{name}, CPU time", None, self._manager.total_cpu_seconds() - before
+
+    def _observe(self, action: Callable[[], None], reports: int) -> tuple[float, float, float]:
+        """Return the seconds until the first report, the last one, and the command's end."""
         with ThreadPoolExecutor() as pool:
             begin = time.monotonic()
-            command = pool.submit(self._manager.control, "start", program)
+            command = pool.submit(action)
             first, last = self._wait_for(1), self._wait_for(reports - 1)
             command.result()
         return first - begin, last - begin, time.monotonic() - begin
@@ -150,5 +179,5 @@ def _warm_page_cache(directory: Path, megabytes: int) -> None:
 
 CASES: Final = {
     case.__name__: case
-    for case in (Cases.daily, Cases.output, Cases.crash, Cases.many, Cases.failure)
+    for case in (Cases.daily, Cases.output, Cases.crash, Cases.many, Cases.services, Cases.failure)
 }

@@ -1,6 +1,8 @@
 """Run the programs of a supervisord.conf under plain supervisord or under swarmd."""
 
 import contextlib
+import ctypes
+import resource
 import shlex
 import subprocess
 import sys
@@ -8,7 +10,7 @@ import tempfile
 import time
 import xmlrpc.client
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -18,6 +20,7 @@ import yaml
 from supervisor.xmlrpc import SupervisorTransport
 
 from bench.daemon import TIMEOUT, Daemon, daemon, wait
+from swarmd.system.libc import LIBC
 
 SLEEP: Final = "sleep 100000"
 _STACK: Final = "shop"
@@ -83,6 +86,19 @@ class Manager(ABC):
     def pids(self) -> list[int]:
         """Return the manager's own processes, without the programs."""
 
+    def supervisord(self) -> psutil.Process:
+        """Return the parent of the programs, which reads their output."""
+        return next(
+            process
+            for process in map(psutil.Process, self.pids())
+            if any(argument.endswith("supervisord.conf") for argument in process.cmdline())
+        )
+
+    def total_cpu_seconds(self) -> float:
+        """Return the CPU time of the manager, its running programs and all finished commands."""
+        programs = (child.pid for child in self.supervisord().children())
+        return cpu_seconds({*self.pids(), *programs}) + command_cpu_seconds()
+
 
 class Supervisord(Manager):
     """Plain supervisord, driven by supervisorctl."""
@@ -132,13 +148,13 @@ class Swarmd(Manager):
         self._stack_file.write_text(yaml.safe_dump(stack))
 
     def apply(self) -> None:
-        self.ctl("stack", "deploy", "-c", str(self._stack_file), _STACK)
+        self._swarmd("deploy", f"--name={_STACK}", str(self._stack_file))
 
     def control(self, verb: str, program: Program) -> None:
-        _run("swarmd", verb, f"--state-dir={self._node.state_dir.root}", program.name)
+        self._swarmd(verb, program.name)
 
     def list_processes(self) -> str:
-        return _run("swarmd", "status", f"--state-dir={self._node.state_dir.root}")
+        return self._swarmd("status")
 
     def pids(self) -> list[int]:
         commands = {
@@ -152,6 +168,9 @@ class Swarmd(Manager):
 
     def ctl(self, *args: str) -> str:
         return _run("swarmctl", "--socket", str(self._node.socket), *args)
+
+    def _swarmd(self, verb: str, *args: str) -> str:
+        return _run("swarmd", verb, f"--state-dir={self._node.state_dir.root}", *args)
 
 
 @contextlib.contextmanager
@@ -189,6 +208,21 @@ def running_endpoint() -> Iterator[Manager]:
         manager.write()
         _run("swarmd", "deploy", f"--state-dir={node.state_dir.root}", str(manager.file))
         yield manager
+
+
+def cpu_seconds(pids: Iterable[int]) -> float:
+    """Return the CPU time of processes. Unlike /proc/PID/stat, their clocks are not rounded."""
+    clock = ctypes.c_int()
+    return sum(
+        time.clock_gettime(clock.value)
+        for pid in pids
+        if not LIBC.clock_getcpuclockid(pid, ctypes.byref(clock))
+    )
+
+
+def command_cpu_seconds() -> float:
+    children = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return children.ru_utime + children.ru_stime
 
 
 def _script(name: str) -> str:

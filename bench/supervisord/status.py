@@ -1,7 +1,6 @@
 """Compare `swarmd status` with `supervisorctl status`, including the work of the daemons."""
 
 import os
-import resource
 import statistics
 import time
 from collections.abc import Sequence
@@ -9,8 +8,15 @@ from typing import Final
 
 import click
 
-from bench.supervisord.idle import thread_usage
-from bench.supervisord.managers import SLEEP, Manager, Program, running_supervisord, running_swarmd
+from bench.supervisord.managers import (
+    SLEEP,
+    Manager,
+    Program,
+    command_cpu_seconds,
+    cpu_seconds,
+    running_supervisord,
+    running_swarmd,
+)
 
 _SIZES: Final = (20, 200)
 _CALLS_PER_ROUND: Final = 5
@@ -52,6 +58,4 @@ def _measure(manager: Manager, pids: Sequence[int], count: int) -> tuple[float, 
 
 
 def _cpu_seconds(pids: Sequence[int]) -> tuple[float, float]:
-    children = resource.getrusage(resource.RUSAGE_CHILDREN)
-    daemons = sum(seconds for pid in pids for _, seconds in thread_usage(pid).values())
-    return children.ru_utime + children.ru_stime, daemons
+    return command_cpu_seconds(), cpu_seconds(pids)
