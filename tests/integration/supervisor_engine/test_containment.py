@@ -70,7 +70,7 @@ def supervisord_log(engine: HostEngine) -> str:
     "target",
     [
         "supervisor.process:Subprocess.spawn",
-        "supervisor.process:Subprocess.transition",
+        f"{_PLUGIN}.task:TaskProcess._check_ready",
         "supervisor.process:Subprocess.finish",
         f"{_PLUGIN}.descendants:Descendants._kill_members",
         f"{_PLUGIN}.runtime_directories:RuntimeDirectories.release",

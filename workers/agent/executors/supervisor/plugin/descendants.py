@@ -12,7 +12,8 @@ from typing import Final
 
 from workers.agent.executors.supervisor.leftovers import oldest_orphan, orphans
 from workers.agent.executors.supervisor.plugin.process_scanner import ProcessScanner
-from workers.agent.executors.supervisor.plugin.task import KILL_TIMEOUT, TaskProcess
+from workers.agent.executors.supervisor.plugin.run_steps import KILL_TIMEOUT, Event, Phase
+from workers.agent.executors.supervisor.plugin.task import TaskProcess
 
 _KILL_POLL_SECONDS: Final = 0.01
 _STOP_POLL_SECONDS: Final = 0.1
@@ -62,7 +63,7 @@ class Descendants:
     def kill(self, process: TaskProcess) -> None:
         """Kill the processes of a finalized task."""
         watch = self._watch(process, _Phase.KILLING)
-        if process.cgroup:
+        if process.resources.cgroup:
             self._kill(watch)
 
     def discard(self, task_id: str) -> None:
@@ -91,22 +92,22 @@ class Descendants:
 
     def _members(self, watch: _Watch) -> list[int] | None:
         process = watch.process
-        if process.cgroup:
-            return process.cgroup.members()
+        if process.resources.cgroup:
+            return process.resources.cgroup.members()
         return self._scanner.pids(process.settings.id, since=watch.due)
 
     def _check_running(self, watch: _Watch) -> None:
         process, pids = watch.process, self._members(watch)
-        if process.is_running_stop_command:
+        if process.run.phase is Phase.STOP_COMMAND:
             self.discard(process.settings.id)  # A new watch begins after the command.
         elif pids:
             # Align the checks, so that all tasks share one wake-up.
             watch.due = (time.monotonic() // _RUN_POLL_SECONDS + 1) * _RUN_POLL_SECONDS
             if process.pid not in pids:  # Report and signal a live PID, never a reused one.
                 process.pid = oldest_orphan(pids)
-                process.config.owner.on_change(process)
+                process.owner.on_change(process)
         elif pids is not None:
-            process.finalize()
+            process.handle(Event.ALL_EXITED)
 
     def _check_stopping(self, watch: _Watch) -> None:
         """Send the stop signal to each remaining process that has no parent in its task.
@@ -116,14 +117,18 @@ class Descendants:
         process, now = watch.process, time.monotonic()
         if pids := self._members(watch):
             process.record_remaining(pids)
-            as_group = process.survivors and process.settings.stop_as_group and not watch.signalled
+            as_group = (
+                process.findings.survivors
+                and process.settings.stop_as_group
+                and not watch.signalled
+            )
             unsignalled = (set(pids) if as_group else orphans(pids)) - watch.signalled
             watch.signalled |= unsignalled
             _send_signal(unsignalled, process.settings.stop_signal)
             # Most exit at once, and a restart is waiting for that.
             watch.due = now + min(max(now - watch.began, _KILL_POLL_SECONDS), _STOP_POLL_SECONDS)
         elif pids is not None:
-            process.finalize()
+            process.handle(Event.ALL_EXITED)
             if not watch.signalled and (killing := self._watches.get(process.settings.id)):
                 killing.due = watch.due  # An exit without children needs no second scan.
 
@@ -145,12 +150,12 @@ class Descendants:
     def _kill_members(self, watch: _Watch) -> bool:
         """Send SIGKILL to the task's processes. Return whether it had none."""
         process = watch.process
-        if (group := process.cgroup) is None:
+        if (group := process.resources.cgroup) is None:
             if not (pids := self._scanner.pids(process.settings.id, since=watch.due)):
                 return pids is not None
             _send_signal(set(pids), signal.SIGKILL)
         elif group.is_empty():
-            process.out_of_memory = process.out_of_memory or group.out_of_memory()
+            process.findings.out_of_memory = process.findings.out_of_memory or group.out_of_memory()
             if group.remove():
                 return True
         else:

@@ -8,7 +8,8 @@ from supervisor.process import ProcessGroup
 from supervisor.states import ProcessStates
 
 from workers.agent.executors.supervisor.plugin.process_table import ProcessTable
-from workers.agent.executors.supervisor.plugin.task import PRIORITY, TaskConfig, TaskProcess
+from workers.agent.executors.supervisor.plugin.task import TaskProcess
+from workers.agent.executors.supervisor.plugin.task_config import PRIORITY
 
 _TRANSITIONAL_STATES: Final = (
     ProcessStates.STARTING,
@@ -32,7 +33,7 @@ class TaskGroup(ProcessGroup):  # type: ignore[misc]
             if task.state in _TRANSITIONAL_STATES or task.settings.watchdog
         ]
         for process in changing:
-            with process.config.owner.guard(process):
+            with process.owner.guard(process):
                 process.transition()
 
     def before_remove(self) -> None:
@@ -60,16 +61,16 @@ class TaskGroups:
         self._compare = supervisord.diff_to_active
         supervisord.diff_to_active = self._diff_without_tasks
 
-    def add(self, config: TaskConfig) -> TaskProcess:
-        groups, name = self._supervisord.process_groups, config.settings.group
+    def add(self, process: TaskProcess) -> None:
+        groups, name = self._supervisord.process_groups, process.settings.group
         while name in groups and not isinstance(groups[name], TaskGroup):
             name += "-tasks"  # A program in supervisord's configuration uses this name.
         if name not in groups:
             options = self._supervisord.options
             self._supervisord.add_process_group(TaskGroupConfig(options, name, self._on_remove))
-        process = groups[name].processes[config.settings.name] = config.make_process(groups[name])
-        groups[name].config.process_configs.append(config)
-        return process
+        process.group = groups[name]
+        process.group.processes[process.settings.name] = process
+        process.group.config.process_configs.append(process.config)
 
     def remove(self, process: TaskProcess) -> None:
         group = process.group

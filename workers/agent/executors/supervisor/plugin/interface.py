@@ -73,7 +73,7 @@ class SwarmdInterface:
         ended = [
             main.getProcessInfo(process.status().namespec)
             for process in self._tasks.processes.values()
-            if process.settled
+            if process.has_ended
         ]
         infos = [*main.getAllProcessInfo(), *ended]
         return sorted(infos, key=lambda info: (info["group"], info["name"]))

@@ -29,7 +29,7 @@ class TaskOutput(POutputDispatcher):  # type: ignore[misc]
 
     def _init_normallog(self) -> None:
         config = self.process.config
-        settings, self._queue = config.settings, config.owner.log_queue
+        settings, self._queue = self.process.settings, self.process.owner.log_queue
         if not (path := getattr(config, f"{self.channel}_logfile")):
             return
         self._file = RotatingLog(
@@ -38,7 +38,7 @@ class TaskOutput(POutputDispatcher):  # type: ignore[misc]
         self._backlogs = (QueuedLog(self._queue, self._file.write),)
         for target in settings.log_targets:
             if target.stream == self.channel:
-                self._forward, backlog = config.owner.log_forwarder.open(settings, target)
+                self._forward, backlog = self.process.owner.log_forwarder.open(settings, target)
                 self._backlogs += (backlog,) if backlog else ()
 
     def readable(self) -> bool:
@@ -59,7 +59,7 @@ class TaskOutput(POutputDispatcher):  # type: ignore[misc]
 
     def _enlarge_pipe(self) -> None:
         """Read a busy stream in fewer iterations. The kernel limits a user's total pipe size."""
-        settings = self.process.config.settings
+        settings = self.process.settings
         if any(target.protocol != "file" for target in settings.log_targets):
             return  # Their lines are formatted in the loop, which a larger read would hold up.
         limits = (settings.log_bytes, *(target.max_bytes for target in settings.log_targets))

@@ -7,7 +7,6 @@ RPCs are served while a large batch is starting. Anything that can block runs in
 import contextlib
 import os
 import secrets
-import signal
 import time
 import traceback
 from collections import deque
@@ -18,7 +17,7 @@ from typing import Any, Final
 
 from supervisor import events
 from supervisor.medusa.asyncore_25 import ExitNow
-from supervisor.states import RUNNING_STATES, ProcessStates, SupervisorStates
+from supervisor.states import ProcessStates, SupervisorStates
 
 from workers.agent.executors.supervisor.cgroup import CgroupTree
 from workers.agent.executors.supervisor.leftovers import sweep
@@ -36,12 +35,13 @@ from workers.agent.executors.supervisor.plugin.log_forwarder import LogForwarder
 from workers.agent.executors.supervisor.plugin.notifier import ChangeNotifier
 from workers.agent.executors.supervisor.plugin.own_logs import OwnLogs
 from workers.agent.executors.supervisor.plugin.process_scanner import ProcessScanner
+from workers.agent.executors.supervisor.plugin.run_steps import Event, Phase
 from workers.agent.executors.supervisor.plugin.runtime_directories import (
     Deletions,
     RuntimeDirectories,
 )
 from workers.agent.executors.supervisor.plugin.shutdown import stop_node_first
-from workers.agent.executors.supervisor.plugin.task import TaskConfig, TaskProcess
+from workers.agent.executors.supervisor.plugin.task import TaskProcess
 from workers.agent.executors.supervisor.plugin.wakeup import Wakeup
 from workers.agent.executors.supervisor.plugin.work_queue import WorkQueue
 from workers.agent.executors.supervisor.plugin.zygote import Zygote
@@ -116,33 +116,28 @@ class Tasks:
 
     def add(self, settings: ProgramSettings) -> None:
         if settings.id not in self.processes:
-            config = TaskConfig(self._supervisord.options, settings, self)
-            process = self.processes[settings.id] = self._groups.add(config)
+            process = TaskProcess(self._supervisord.options, settings, self)
+            self._groups.add(process)
+            self.processes[settings.id] = process
             self.on_change(process)
 
     def start(self, task_id: str) -> None:
         process = self._process(task_id)
-        if not process.laststart and not process.settled and task_id not in self._to_start:
+        if process.run.phase is Phase.NEW:
             self._to_start.append(task_id)
             self._wakeup.now()
 
-    def stop(self, task_id: str) -> None:
+    def stop(self, task_id: str, event: Event = Event.STOP) -> None:
         process = self._process(task_id)
         with self.guard(process):
             self._release(process)
-            if process.state in RUNNING_STATES:
-                process.shut_down()
-            elif not process.laststart:
+            if process.run.phase is Phase.NEW:
                 self._cancel_start(process)
+            else:
+                process.handle(event)
 
     def kill(self, task_id: str) -> None:
-        process = self._process(task_id)
-        with self.guard(process):
-            self._release(process)
-            if process.state in (*RUNNING_STATES, ProcessStates.STOPPING):
-                process.kill(signal.SIGKILL)
-            elif not process.laststart:
-                self._cancel_start(process)
+        self.stop(task_id, Event.KILL)
 
     def remove(self, task_id: str) -> None:
         with contextlib.suppress(LookupError):
@@ -179,7 +174,7 @@ class Tasks:
             is_repeated = process.state == ProcessStates.UNKNOWN
             process.abort(f"killed after an error in supervisord: {error!r}")
             self._wakeup.now()
-            if is_repeated or process.settled:
+            if is_repeated or process.has_ended:
                 self._descendants.discard(process.settings.id)
                 self._mark_ended(process)
             else:
@@ -197,9 +192,9 @@ class Tasks:
     def watch_descendants(self, process: TaskProcess) -> bool:
         """Watch the processes that outlive the main one, and stop them unless they may stay."""
         self.listeners.repair(process.settings)
-        if process.cgroup and process.cgroup.is_empty():
+        if process.resources.cgroup and process.resources.cgroup.is_empty():
             return False
-        if process.state == ProcessStates.STOPPING or not process.settings.wait_for_children:
+        if process.run.phase > Phase.RUNNING or not process.settings.wait_for_children:
             self._descendants.stop(process)
         else:
             self._descendants.wait(process)
@@ -212,7 +207,7 @@ class Tasks:
         self._descendants.kill(process)
 
     def restart(self, process: TaskProcess) -> manual_restarts.PendingRestart:
-        process.failure = RESTARTED
+        process.findings.failure = RESTARTED
         self._release(process)
         return manual_restarts.PendingRestart(partial(self.processes.get, process.settings.id))
 
@@ -258,7 +253,7 @@ class Tasks:
         for process in list(self._ending.values()):
             self._end_after_queued_work(process)
         for process in [
-            process for process in map(self._process, self._to_remove) if process.settled
+            process for process in map(self._process, self._to_remove) if process.has_ended
         ]:
             self.discard(process.settings.id)
             self._groups.remove(process)
@@ -267,7 +262,7 @@ class Tasks:
         self.log_forwarder.flush()
 
     def _start_one(self, process: TaskProcess) -> None:
-        if process.laststart or process.failure:
+        if process.run.phase is not Phase.NEW:
             return
         self._descendants.discard(process.settings.id)
         process.spawn()
@@ -287,13 +282,18 @@ class Tasks:
             self._wakeup.within(_SHORTAGE_POLL_SECONDS)
 
     def _cancel_start(self, process: TaskProcess) -> None:
-        process.failure = process.failure or "stopped before it started"
+        process.enter(Phase.EXITED)
+        process.findings.failure = process.findings.failure or "stopped before it started"
         self._clean_up(process)
 
     def _clean_up(self, process: TaskProcess) -> None:
         """Release the files of a task that has no processes left, and then end it."""
         task_id = process.settings.id
-        if process.settled or task_id in self._ending or self.processes.get(task_id) is not process:
+        if (
+            process.has_ended
+            or task_id in self._ending
+            or self.processes.get(task_id) is not process
+        ):
             return
         process.queued_work += self.log_forwarder.release(task_id)
         is_running = self._supervisord.options.mood >= SupervisorStates.RUNNING
@@ -325,7 +325,7 @@ class Tasks:
     def _mark_ended(self, process: TaskProcess) -> None:
         self._ending.pop(process.settings.id, None)
         self.listeners.release(process.settings)
-        process.settled = True
+        process.enter(Phase.ENDED)
         process.group.processes.hide(process.settings.name)
         self.on_change(process)
         if process.settings.id in self._to_remove:

@@ -21,6 +21,7 @@ from typing import Final, NoReturn
 from swarmd.system import libc
 from workers.agent.executors.supervisor.plugin import pid_namespace
 from workers.agent.executors.supervisor.plugin.child import (
+    HANDLED_SIGNALS,
     Child,
     Descriptors,
     die_with_parent,
@@ -47,7 +48,20 @@ class Zygote:
         self._socket: socket.socket | None = None
         self._pidfd = -1  # Unlike a PID, a pidfd cannot come to refer to another process.
 
-    def fork(self, child: Child, descriptors: Descriptors, *init_pipe: int) -> int:
+    def start(self, child: Child, descriptors: Descriptors, *init_pipe: int) -> int:
+        signal.pthread_sigmask(signal.SIG_BLOCK, HANDLED_SIGNALS)
+        try:
+            with contextlib.suppress(NoZygoteError):
+                return self._fork(child, descriptors, *init_pipe)
+            pid = pid_namespace.fork_into_new(os.fork, *init_pipe) if init_pipe else os.fork()
+            if not pid:
+                reset_signals()
+                child.run(descriptors)
+            return pid
+        finally:
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED_SIGNALS)
+
+    def _fork(self, child: Child, descriptors: Descriptors, *init_pipe: int) -> int:
         """Start a child of supervisord and return its PID. Raise NoZygoteError or OSError.
 
         A child may exist even after an OSError, and the caller must ensure that it is killed.
