@@ -10,7 +10,7 @@ from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import accessing
 from workers.agent.executors.supervisor import account
 from workers.agent.executors.supervisor.messages import ProgramSettings
-from workers.agent.executors.supervisor.plugin.mount_plan import socket_rule
+from workers.agent.spawn.mount_plan import socket_rule
 
 
 def add_sockets(

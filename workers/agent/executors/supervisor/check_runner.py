@@ -21,12 +21,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
-from workers.agent.executors.supervisor.plugin.child import (
-    Child,
-    Descriptors,
-    die_with_parent,
-    reset_signals,
-)
+from workers.agent.executors.supervisor.plugin.child import Child
+from workers.agent.spawn.setup import Descriptors, die_with_parent, reset_signals
 
 MAX_OUTPUT_BYTES: Final = 1024  # Only the end of a check's output is reported.
 _READ_BYTES: Final = 1 << 16  # The capacity of a pipe.
@@ -148,7 +144,7 @@ class Runner:
 
 
 def _start(request: dict[str, Any]) -> _RunningCheck:
-    child = Child.from_dict(request["child"] | {"parent": os.getpid()})
+    child = Child.from_dict(request["child"] | {"parent": os.getpid()}).setup()
     with contextlib.ExitStack() as child_fds, contextlib.ExitStack() as parent_fds:
         output, child_output = _pipe(parent_fds, child_fds)
         error_pipe, child_errors = _pipe(parent_fds, child_fds)

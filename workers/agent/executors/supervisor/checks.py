@@ -20,7 +20,7 @@ from workers.agent.executors.supervisor.leftovers import (
 )
 from workers.agent.executors.supervisor.messages import ProgramSettings, ProgramStatus
 from workers.agent.executors.supervisor.plugin.child import Child
-from workers.agent.executors.supervisor.plugin.mount_plan import enclosing
+from workers.agent.spawn.mount_plan import enclosing
 
 
 def in_task(

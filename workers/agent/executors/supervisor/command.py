@@ -7,8 +7,7 @@ from pathlib import Path
 
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import accessing
-from workers.agent.executors.supervisor.messages import PathRule, RuleKind
-from workers.agent.executors.supervisor.plugin.mount_plan import host_path
+from workers.agent.spawn.mount_plan import PathRule, RuleKind, host_path
 
 
 def find(

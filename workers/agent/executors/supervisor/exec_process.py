@@ -23,8 +23,9 @@ from swarmd.launcher import python_command
 from swarmd.system import libc, namespaces
 from workers.agent.executors.exec import HANGUP_GRACE_SECONDS
 from workers.agent.executors.supervisor import account, exec_runner, private_supervisord
-from workers.agent.executors.supervisor.messages import ProgramSettings, RuleKind
+from workers.agent.executors.supervisor.messages import ProgramSettings
 from workers.agent.executors.supervisor.plugin.child import Child
+from workers.agent.spawn.mount_plan import RuleKind
 
 _PIPE_BYTES: Final = 256 << 10
 _MAX_FINAL_BYTES: Final = 4 << 20

@@ -2,7 +2,7 @@
 
     python -m workers.agent.executors.supervisor.exec_runner MODE REQUEST_FD ERROR_FD
 
-The agent cannot fork safely because gRPC starts threads. This process applies the same `Child`
+The agent cannot fork safely because gRPC starts threads. This process applies the same
 setup as the task, so a copy has exactly the permissions of a command.
 """
 
@@ -14,18 +14,12 @@ import os
 import signal
 import sys
 import termios
-from dataclasses import replace
 from functools import partial
 from typing import Final
 
 from swarmd.system import libc
-from workers.agent.executors.supervisor.plugin.child import (
-    Child,
-    ChildError,
-    Descriptors,
-    die_with_parent,
-    reset_signals,
-)
+from workers.agent.executors.supervisor.plugin.child import Child
+from workers.agent.spawn.setup import ChildError, Descriptors, Setup, die_with_parent, reset_signals
 
 ATTACHED, DETACHED, DOWNLOAD, UPLOAD = "attached", "detached", "download", "upload"
 _STREAMS: Final = (0, 1, 2)
@@ -33,7 +27,7 @@ _SIGNAL_BASE: Final = 128
 _SANDBOX_HANGUP_SECONDS: Final = 1.5  # The agent kills this process after HANGUP_GRACE_SECONDS.
 
 
-class _Command(Child):
+class _Command(Setup):
     """A command. Its program is looked up as the task's user, in the task's mount namespace."""
 
     def _redirect_streams(self, descriptors: Descriptors) -> None:
@@ -41,17 +35,16 @@ class _Command(Child):
         if os.isatty(0):
             fcntl.ioctl(0, termios.TIOCSCTTY, 0)
             if os.getuid() == 0:
-                os.fchown(0, self.settings.uid, -1)
+                os.fchown(0, self.uid, -1)
 
     def _exec(self) -> None:
-        located = replace(self, settings=replace(self.settings, file=self._find_program()))
-        super(_Command, located)._exec()
+        super(_Command, self._replace(file=self._find_program()))._exec()
 
     def _find_program(self) -> str:
-        name = self.settings.argv[0]
+        name = self.argv[0]
         if "/" in name:
             return name
-        search_path = self.settings.environment.get("PATH", os.defpath)
+        search_path = self.environment.get("PATH", os.defpath)
         for directory in search_path.split(":"):
             file = f"{directory}/{name}"
             if directory.startswith("/") and os.path.isfile(file) and os.access(file, os.X_OK):  # noqa: PTH113 - pathlib is slow to import
@@ -74,7 +67,7 @@ class _DetachedCommand(_Command):
         super()._exec()
 
 
-class _Copy(Child):
+class _Copy(Setup):
     """A copy, whose `argv` is the mode and the path. The task's user may be unable to import."""
 
     def run(self, descriptors: Descriptors) -> None:
@@ -86,9 +79,9 @@ class _Copy(Child):
     def _exec(self) -> None:
         from swarmd.system import archives  # noqa: PLC0415 - commands start faster without it
 
-        mode, path = self.settings.argv
-        path = os.path.join(self.settings.directory, path)  # noqa: PTH118 - keeps a trailing "/."
-        os.umask(self.settings.umask)
+        mode, path = self.argv
+        path = os.path.join(self.directory, path)  # noqa: PTH118 - keeps a trailing "/."
+        os.umask(self.umask)
         try:
             if mode == DOWNLOAD:
                 for chunk in archives.pack(path, archives.split(path)[1], _warn):
@@ -113,7 +106,7 @@ def _write(descriptor: int, data: bytes) -> None:
         data = data[os.write(descriptor, data) :]
 
 
-def _continue_in_sandbox(child: Child, errors: int) -> None:
+def _continue_in_sandbox(child: Setup, errors: int) -> None:
     """Return in a child, because only a new process can join a PID namespace.
 
     This process stays outside to forward a hangup and the exit status.
@@ -154,9 +147,9 @@ def main(mode: str, request: int, errors: int) -> None:
     """Run the `Child` in the file `request`, and write a setup error to the pipe `errors`."""
     kind = {ATTACHED: _Command, DETACHED: _DetachedCommand}.get(mode, _Copy)
     with open(request, "rb") as file:
-        child = kind.from_dict(json.load(file))
+        child = kind(*Child.from_dict(json.load(file)).setup())
     reset_signals()
-    if child.settings.sandbox:
+    if child.sandbox:
         _continue_in_sandbox(child, errors)
     child.run(Descriptors(*_STREAMS, errors))
 

@@ -16,10 +16,10 @@ import functools
 import json
 from collections.abc import Mapping
 from dataclasses import MISSING, dataclass, field, fields, replace
-from enum import StrEnum
 from typing import Any, Final, NamedTuple, Self
 
 from swarmd.system.file_access import User
+from workers.agent.spawn.mount_plan import PathRule, RuleKind
 
 RESTARTED: Final = "restarted through supervisord"
 """The `failure` of a program that an operator has stopped and started."""
@@ -53,35 +53,6 @@ class LogTarget:
     facility: int = 0
     tag: str = ""
     hostname: str = ""
-
-
-class RuleKind(StrEnum):
-    """What a task finds at a path. The last three are the names of file systems."""
-
-    HOST = "host"  # the host's path; without a `source`, what a bind mount above it shows
-    BIND = "bind"  # the host's `source`
-    HIDDEN = "hidden"
-    PRIVATE = "private"  # a directory that is hidden, even behind a bind mount
-    LINK = "link"  # a symbolic link to `source`
-    VOLUME = "volume"  # one of the `mounts`, whose sources a restarted agent does not know
-    TMPFS = "tmpfs"
-    PROC = "proc"
-    DEVPTS = "devpts"
-
-
-class PathRule(NamedTuple):
-    """One part of a task's view of the file system.
-
-    It is sent as a list, so that a plugin fails on a later field instead of ignoring a protection.
-    """
-
-    kind: RuleKind
-    target: str
-    source: str = ""
-    read_only: bool = False
-    optional: bool = False  # skip the rule if the host lacks the path
-    options: str = ""  # of a new file system
-    executable: bool = False  # for a new file system
 
 
 class HeldSocket(NamedTuple):

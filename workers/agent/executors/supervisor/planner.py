@@ -49,10 +49,10 @@ from workers.agent.executors.supervisor.messages import (
     ProgramStatus,
 )
 from workers.agent.executors.supervisor.plugin.child import Child
-from workers.agent.executors.supervisor.plugin.mount_plan import host_path
 from workers.agent.executors.supervisor.sandbox_host import SandboxHost
 from workers.agent.executors.supervisor.task_files import TaskFiles
 from workers.agent.executors.supervisor.task_network import TaskNetwork
+from workers.agent.spawn.mount_plan import host_path
 
 _COMMAND_SECONDS: Final = 10.0  # A client is waiting.
 

@@ -14,10 +14,9 @@ from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock
 from workers.agent.executors.errors import ExecutorError
 from workers.agent.executors.path_calls import TaskCalls, accessing
-from workers.agent.executors.supervisor.messages import PathRule, RuleKind
-from workers.agent.executors.supervisor.plugin import mounts
 from workers.agent.executors.supervisor.plugin.child import Child
-from workers.agent.executors.supervisor.plugin.mount_plan import MountError
+from workers.agent.spawn import mounts
+from workers.agent.spawn.mount_plan import MountError, PathRule, RuleKind
 from workers.common.reconcile import Failures
 
 _POLL_SECONDS: Final = 1.0
@@ -67,7 +66,8 @@ def _remount(task: Child, rules: Iterable[PathRule]) -> str:
     paths = [rule.target for rule in rules]
     try:
         with ThreadPoolExecutor(1) as thread:  # The thread stays in the namespace until it exits.
-            thread.submit(mounts.refresh, task.sees_mounts_of, task.settings, paths).result()
+            rules = task.settings.path_rules
+            thread.submit(mounts.refresh, task.sees_mounts_of, rules, paths).result()
     except MountError as error:
         return f"{error}; restart task {task.settings.id}"
     return ""

@@ -16,8 +16,8 @@ from swarmd.api.releases import artifacts
 from swarmd.api.runtime import capabilities, host_mounts
 from swarmd.api.settings.options import ServiceOptions
 from workers.agent.artifacts import writable
-from workers.agent.executors.supervisor.messages import PathRule, ProgramSettings, RuleKind
-from workers.agent.executors.supervisor.plugin.mount_plan import is_inside
+from workers.agent.executors.supervisor.messages import ProgramSettings
+from workers.agent.spawn.mount_plan import PathRule, RuleKind, is_inside
 
 HOME: Final = "/tmp"
 """Package managers and many runtimes fail without a writable home directory."""

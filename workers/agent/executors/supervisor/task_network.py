@@ -26,8 +26,8 @@ from workers.agent.executors.supervisor import private_network, program, resolve
 from workers.agent.executors.supervisor.isolation import is_isolated
 from workers.agent.executors.supervisor.leftovers import instance_id
 from workers.agent.executors.supervisor.link import Link
-from workers.agent.executors.supervisor.plugin.mount_plan import MountError
 from workers.agent.executors.supervisor.port_allocator import PortAllocator
+from workers.agent.spawn.mount_plan import MountError
 from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from workers.agent.executors.supervisor.plugin.execute import explain, interpreter
+from workers.agent.spawn.execute import explain, interpreter
 
 
 def explain_failure(file: Path, content: bytes) -> str:

@@ -5,12 +5,8 @@ import os
 import signal
 from collections.abc import Callable
 
-from workers.agent.executors.supervisor.plugin.child import (
-    HANDLED_SIGNALS,
-    Child,
-    Descriptors,
-    reset_signals,
-)
+from workers.agent.executors.supervisor.plugin.child import Child
+from workers.agent.spawn.setup import Descriptors, fork_with_signals
 
 
 class StopCommand:
@@ -27,16 +23,13 @@ class StopCommand:
 
     def start(self, child: Child) -> None:
         """Fork the command, or raise OSError."""
-        stdout, stderr = self._outputs
+        setup, (stdout, stderr) = child.setup(), self._outputs
         stdin = os.open(os.devnull, os.O_RDONLY)
-        signal.pthread_sigmask(signal.SIG_BLOCK, HANDLED_SIGNALS)
         try:
-            self.pid = child.fork()
+            self.pid = fork_with_signals(setup.fork)
             if not self.pid:
-                reset_signals()
-                child.run(Descriptors(stdin, stdout, stderr, errors=stderr))
+                setup.run(Descriptors(stdin, stdout, stderr, errors=stderr))
         finally:
-            signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED_SIGNALS)
             os.close(stdin)
 
     def finish(self, _pid: int, status: int) -> None:

@@ -36,6 +36,7 @@ from workers.agent.executors.supervisor.plugin.output import TaskOutput
 from workers.agent.executors.supervisor.plugin.process_table import EVENTS
 from workers.agent.executors.supervisor.plugin.run_steps import Action, Event, Phase, Run
 from workers.agent.executors.supervisor.plugin.runtime_directories import RuntimeDirectories
+from workers.agent.executors.supervisor.plugin.spawner import Spawner
 from workers.agent.executors.supervisor.plugin.stop_command import StopCommand
 from workers.agent.executors.supervisor.plugin.task_config import TaskConfig
 from workers.agent.executors.supervisor.plugin.task_resources import (
@@ -44,7 +45,6 @@ from workers.agent.executors.supervisor.plugin.task_resources import (
     open_pipes,
 )
 from workers.agent.executors.supervisor.plugin.work_queue import WorkQueue
-from workers.agent.executors.supervisor.plugin.zygote import Zygote
 
 _MAX_TIMER_SECONDS: Final = 3600.0
 _SIGNAL_BASE: Final = 128
@@ -55,7 +55,7 @@ class Owner(Protocol):
 
     instance: str
     tree: CgroupTree
-    zygote: Zygote
+    spawner: Spawner
     runtime_directories: RuntimeDirectories
     listeners: Listeners
     log_queue: WorkQueue
@@ -285,7 +285,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             self.change_state(ProcessStates.STARTING)
             self.change_state(ProcessStates.BACKOFF)
             return None
-        self.config.options.fork = lambda: self.resources.fork(self.owner.zygote, self.pipes)
+        self.config.options.fork = lambda: self.resources.fork(self.owner.spawner, self.pipes)
         pid: int | None = super().spawn()
         del self.config.options.fork  # Reference cycles would keep finished tasks in memory.
         if writer := self.pipes.pop("child_exec", None):

@@ -12,16 +12,14 @@ from workers.agent.executors.supervisor.leftovers import (
     TASK_VARIABLE,
 )
 from workers.agent.executors.supervisor.messages import ProgramSettings
-from workers.agent.executors.supervisor.plugin.child import (
-    Child,
-    Descriptors,
-)
+from workers.agent.executors.supervisor.plugin.child import Child
 from workers.agent.executors.supervisor.plugin.listeners import Listeners
-from workers.agent.executors.supervisor.plugin.mount_plan import socket_rule
-from workers.agent.executors.supervisor.plugin.network_namespace import NetworkNamespace
 from workers.agent.executors.supervisor.plugin.notify import NotifySocket
+from workers.agent.executors.supervisor.plugin.spawner import Spawner
 from workers.agent.executors.supervisor.plugin.stop_command import StopCommand
-from workers.agent.executors.supervisor.plugin.zygote import Zygote
+from workers.agent.spawn.mount_plan import socket_rule
+from workers.agent.spawn.network_namespace import NetworkNamespace
+from workers.agent.spawn.setup import Descriptors
 
 
 class ExecPipe:
@@ -79,7 +77,7 @@ class TaskResources:
         self.cgroup = tree.create(self._settings.id, self._settings.limits)
         self._network = NetworkNamespace() if self._settings.network_setup else None
 
-    def fork(self, zygote: Zygote, pipes: dict[str, int]) -> int:
+    def fork(self, spawner: Spawner, pipes: dict[str, int]) -> int:
         """Start the main process and return its PID, or raise OSError."""
         names = ("stdin", "stdout", "stderr", "exec")
         stdin, stdout, stderr, errors = (pipes[f"child_{name}"] for name in names)
@@ -87,10 +85,10 @@ class TaskResources:
         if self._settings.socket_stdin:
             descriptors = Descriptors(self._sockets[0], stdout, stderr, errors)
         if not self._settings.sandbox:
-            return zygote.start(self.child(), descriptors)
+            return spawner.start(self.child().setup(), descriptors)
         reader, self._init_pipe = os.pipe()
         try:
-            return zygote.start(self.child(), descriptors, reader)
+            return spawner.start(self.child().setup(), descriptors, reader)
         finally:
             os.close(reader)
 

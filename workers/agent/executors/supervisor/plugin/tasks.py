@@ -41,10 +41,10 @@ from workers.agent.executors.supervisor.plugin.runtime_directories import (
     RuntimeDirectories,
 )
 from workers.agent.executors.supervisor.plugin.shutdown import stop_node_first
+from workers.agent.executors.supervisor.plugin.spawner import Spawner
 from workers.agent.executors.supervisor.plugin.task import TaskProcess
 from workers.agent.executors.supervisor.plugin.wakeup import Wakeup
 from workers.agent.executors.supervisor.plugin.work_queue import WorkQueue
-from workers.agent.executors.supervisor.plugin.zygote import Zygote
 
 _FORK_BUDGET_SECONDS: Final = 0.05  # Per loop iteration.
 _RETRY_SECONDS: Final = 0.2
@@ -73,7 +73,7 @@ class Tasks:
         self.instance = instance
         self.boot = secrets.token_hex(8)
         self.tree = CgroupTree.detect(instance)
-        self.zygote = Zygote()
+        self.spawner = Spawner()
         # A separate queue, because tasks wait for their credentials to be deleted.
         deletions = Deletions(self._add_queue("deletions"), self._log.warn, of_task=True)
         self.runtime_directories = RuntimeDirectories(deletions)
@@ -357,7 +357,7 @@ class Tasks:
         deadline = time.monotonic() + _EXIT_SECONDS
         for queue in (*self.log_forwarder.queues.values(), *reversed(self._queues)):
             queue.close(None if is_reloading else max(0.0, deadline - time.monotonic()))
-        self.zygote.close()
+        self.spawner.close()
         self.notifier.close()
         self._wakeup.close()
 

@@ -4,9 +4,38 @@ The deepest rule applies to a path. Of several rules for the same path, the last
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Final
+from enum import StrEnum
+from typing import Final, NamedTuple
 
-from workers.agent.executors.supervisor.messages import PathRule, RuleKind
+
+class RuleKind(StrEnum):
+    """What a task finds at a path. The last three are the names of file systems."""
+
+    HOST = "host"  # the host's path; without a `source`, what a bind mount above it shows
+    BIND = "bind"  # the host's `source`
+    HIDDEN = "hidden"
+    PRIVATE = "private"  # a directory that is hidden, even behind a bind mount
+    LINK = "link"  # a symbolic link to `source`
+    VOLUME = "volume"  # one of the `mounts`, whose sources a restarted agent does not know
+    TMPFS = "tmpfs"
+    PROC = "proc"
+    DEVPTS = "devpts"
+
+
+class PathRule(NamedTuple):
+    """One part of a task's view of the file system.
+
+    It is sent as a list, so that a plugin fails on a later field instead of ignoring a protection.
+    """
+
+    kind: RuleKind
+    target: str
+    source: str = ""
+    read_only: bool = False
+    optional: bool = False  # skip the rule if the host lacks the path
+    options: str = ""  # of a new file system
+    executable: bool = False  # for a new file system
+
 
 Resolve = Callable[[str], tuple[str, bool]]
 """Return the canonical form of a path on the host, and whether it exists."""

@@ -9,52 +9,59 @@ import os
 import stat
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from swarmd.system import namespaces, trusted_paths
 from swarmd.system.namespaces import NO_DEVICES, NO_EXEC, NO_SUID, READ_ONLY
-from workers.agent.executors.supervisor.messages import PathRule, ProgramSettings, RuleKind
-from workers.agent.executors.supervisor.plugin import mount_plan
-from workers.agent.executors.supervisor.plugin.mount_plan import FROM_HOST, HIDING, MountError
+from workers.agent.spawn import mount_plan
+from workers.agent.spawn.mount_plan import FROM_HOST, HIDING, MountError, PathRule, RuleKind
 
 _LOOKUP: Final = os.O_PATH | os.O_NOFOLLOW
 _CREATING: Final = (RuleKind.BIND, RuleKind.TMPFS)
 _RESOLVER_FILES: Final = ("/etc/resolv.conf", "/etc/nsswitch.conf")
 
 
-def build(settings: ProgramSettings) -> None:
+class View(NamedTuple):
+    """What a task sees of the file system."""
+
+    rules: list[PathRule]
+    volumes: list[tuple[str, str, bool]]
+    is_sandbox: bool
+
+
+def build(view: View) -> None:
     """Enter a new mount namespace with the task's path rules and volumes, or raise MountError.
 
     Missing targets are created. Other host mounts, including later ones, remain visible.
     """
     with _step("cannot create a mount namespace"):
-        namespaces.create(namespaces.MOUNT | (namespaces.IPC if settings.sandbox else 0))
+        namespaces.create(namespaces.MOUNT | (namespaces.IPC if view.is_sandbox else 0))
     os.umask(0o022)
     volumes = [
         PathRule(RuleKind.BIND, os.path.normpath(target), os.path.realpath(source), read_only)
-        for source, target, read_only in settings.mounts
+        for source, target, read_only in view.volumes
     ]
-    rules = mount_plan.plan([*settings.path_rules, *volumes], _resolve)
+    rules = mount_plan.plan([*view.rules, *volumes], _resolve)
     with ExitStack() as descriptors:
-        _Builder(rules, descriptors, is_sandbox=settings.sandbox).run()
+        _Builder(rules, descriptors, is_sandbox=view.is_sandbox).run()
     for volume in volumes:
         if volume.target in _RESOLVER_FILES:
             _cover_link(volume.target)
 
 
-def share(pid: int, settings: ProgramSettings) -> None:
+def share(pid: int, view: View) -> None:
     """Enter a task's mount namespace. If its process has left it, build an equal one."""
     try:
         with _step("cannot enter the task's mount namespace"):
-            if settings.sandbox:
+            if view.is_sandbox:
                 namespaces.enter(pid, namespaces.IPC)
             namespaces.enter(pid, namespaces.MOUNT)
     except MountError:
         # Only the agent that started the task knows its volumes.
-        kinds = {rule.kind for rule in settings.path_rules}
-        if not settings.mounts and (not kinds or RuleKind.VOLUME in kinds):
+        kinds = {rule.kind for rule in view.rules}
+        if not view.volumes and (not kinds or RuleKind.VOLUME in kinds):
             raise
-        build(settings)
+        build(view)
 
 
 def bind_files(pid: int, files: Sequence[tuple[str, str]]) -> None:
@@ -83,13 +90,13 @@ def _cover_link(path: str) -> None:
             namespaces.attach(mount, link)
 
 
-def refresh(pid: int, settings: ProgramSettings, paths: Iterable[str]) -> None:
+def refresh(pid: int, path_rules: Iterable[PathRule], paths: Iterable[str]) -> None:
     """Replace a task's mounts at the given paths if the host has replaced their sources.
 
     A mount with another rule inside it is kept, because its replacement would lack that rule. This
     thread remains in the task's namespace.
     """
-    rules = [rule._replace(optional=True) for rule in settings.path_rules]
+    rules = [rule._replace(optional=True) for rule in path_rules]
     plan = mount_plan.plan(rules, _resolve)
     selected = {_resolve(path)[0] for path in paths}
     targets = [rule.target for rule in (*rules, *plan)]
