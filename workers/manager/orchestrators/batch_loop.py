@@ -5,6 +5,7 @@ Each plan is therefore a lazy iterator, and the loop handles new events between 
 for a service replaces the rest of its previous plan.
 """
 
+from collections import deque
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from random import Random
@@ -29,15 +30,21 @@ class BatchLoop(Loop):
         self._plans[service_id] = iter(changes)
 
     async def commit_batches(self) -> None:
-        """Commit the next batch of each plan."""
-        for service_id, changes in list(self._plans.items()):
-            batch = []
-            with self.guard:
-                batch = list(islice(changes, BATCH_SIZE))
-            if len(batch) < BATCH_SIZE:
-                del self._plans[service_id]
+        """Commit the next batch of each plan. Small plans share a commit."""
+        remaining = deque(self._plans.items())
+        while remaining:
+            batch: list[Change] = []
+            finished = []
+            while remaining and len(batch) < BATCH_SIZE:
+                (service_id, changes), part = remaining.popleft(), []
+                with self.guard:
+                    part = list(islice(changes, BATCH_SIZE))
+                if len(part) < BATCH_SIZE:
+                    del self._plans[service_id]
+                    finished.append(service_id)
+                batch += part
             await self.commit(batch)
-            if len(batch) < BATCH_SIZE:
+            for service_id in finished:
                 self.on_plan_finished(service_id)
         if self._plans:
             self.wake()

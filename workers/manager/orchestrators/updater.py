@@ -73,11 +73,17 @@ class Updater(TimedLoop):
 
     async def reconcile(self) -> None:
         now = self.clock.now()
+        planned: list[tuple[api.Service, Step, list[Change]]] = []
         for service_id in sorted(await self._refresh_rollouts(now)):
-            rollout = self._rollouts.get(service_id)
-            if rollout is not None:
+            if (rollout := self._rollouts.get(service_id)) is not None:
                 with self._abandon_on_fault(service_id):
-                    await self._advance(rollout, now)
+                    step = rollout.step(now)
+                    if changes := self._advance(rollout, step, now):
+                        planned.append((rollout.service, step, changes))
+        if planned:
+            results = iter(await self.commit([item for *_, part in planned for item in part]))
+            for service, step, changes in planned:
+                self._requeue(service, step, list(islice(results, len(changes))))
 
     @contextmanager
     def _abandon_on_fault(self, service_id: str) -> Iterator[None]:
@@ -124,19 +130,18 @@ class Updater(TimedLoop):
         for key in sorted(keys):
             _observe_slot(tx, rollout, key, slots.find(tx, service_id, key), self.clock.now())
 
-    async def _advance(self, rollout: Rollout, now: float) -> None:
+    def _advance(self, rollout: Rollout, step: Step, now: float) -> list[Change]:
+        """Schedule the rollout's next check, and return the changes for this step."""
         service = rollout.service
-        step = rollout.step(now)
         replaced = [task for slot in step.replace for task in slot]
         if replaced and not start_order.may_update(self.store.view(), service, replaced):
             self.deadlines.set(service.id, now + _DEPENDENCY_POLL_SECONDS)
-            return
+            return []
         changes = self._plan_changes(service, step, now)
-        if changes:
-            self._requeue(service, step, await self.commit(changes))
-        elif rollout.is_finished:
+        if not changes and rollout.is_finished:
             self._rollouts.pop(service.id, None)
         self.deadlines.set(service.id, step.wake_at if service.id in self._rollouts else None)
+        return changes
 
     def _plan_changes(self, service: api.Service, step: Step, now: float) -> list[Change]:
         changes: list[Change] = []
