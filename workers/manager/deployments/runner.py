@@ -25,6 +25,7 @@ _MIN_INTERVAL_SECONDS: Final = 0.005
 _MAX_INTERVAL_SECONDS: Final = 1.0
 _AGE_PER_INTERVAL: Final = 100  # a long deployment is checked less often
 _SECONDS_PER_TASK: Final = 0.001  # keeps the checks of a large one from occupying the leader
+_SECONDS_PER_SERVICE: Final = 0.0005  # likewise, even if it is unchanged
 _LOG_TIMEOUT_SECONDS: Final = 3.0  # logs are optional and must not delay a rollback for long
 
 
@@ -105,7 +106,8 @@ class DeploymentRunner(MonotonicLoop):
         )
         interval = min(max(_MIN_INTERVAL_SECONDS, age / _AGE_PER_INTERVAL), _MAX_INTERVAL_SECONDS)
         members = deployments.current_members(deployment)
-        earliest = monotonic + interval + (tracker.task_count + len(members)) * _SECONDS_PER_TASK
+        cost = tracker.statuses.evaluated * _SECONDS_PER_TASK + len(members) * _SECONDS_PER_SERVICE
+        earliest = monotonic + interval + cost
         self._watched[deployment.id] = {member.service_id for member in members}, earliest
         due = min(tracker.monitor_ends_at, monotonic + _MAX_INTERVAL_SECONDS)
         self.deadlines.set(deployment.id, max(earliest, min(due, tracker.deadline or due)))

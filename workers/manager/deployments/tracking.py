@@ -5,11 +5,11 @@ because agents may not have reported their latest failures to it yet.
 """
 
 import math
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from swarmd.api import defaults, services, times
+from swarmd.api import defaults, services, tasks, times
 from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote
@@ -18,6 +18,7 @@ from swarmd.api.releases.verdicts import Verdict
 from swarmd.api.replicas import failures as task_failures
 from swarmd.store import ReadTx
 from workers.manager.deployments import changes
+from workers.manager.deployments.status_cache import StatusCache
 from workers.manager.deployments.statuses import (
     Outage,
     Status,
@@ -111,18 +112,19 @@ class Tracker:
     """The waiting periods of one deployment, for as long as it stays in one state."""
 
     deadline: float | None
-    task_count: int = 0
-    """The number of tasks in the last decision, as a measure of its cost."""
+    statuses: StatusCache = field(default_factory=StatusCache)
     monitor_ends_at: float = math.inf
     """The monotonic time at which the first of the current monitor periods ends."""
     _converged: set[str] = field(default_factory=set)
     _periods: dict[tuple[str, str], tuple[object, float]] = field(default_factory=dict)
-    _monotonic: float = 0.0
+    _monotonic: float = math.inf
+    _unobserved: float = 0.0  # the seconds since the previous decision
 
     def decide(
         self, tx: ReadTx, deployment: Deployment, now: float, monotonic: float
     ) -> Decision | None:
         """Return the next action, or None to wait."""
+        self._unobserved = max(0.0, monotonic - self._monotonic)
         self._monotonic, self.monitor_ends_at = monotonic, math.inf
         if failure := find_interference(tx, deployment):
             return failure
@@ -184,11 +186,8 @@ class Tracker:
         """Return all services, those that have failed, and those that have yet to converge."""
         statuses, failed, waiting = {}, {}, {}
         outage = Outage(tx, deployment)
-        for member in deployments.current_members(deployment):
-            if (status := get_status(tx, deployment, member)) is None:
-                continue
-            status = outage.excuse(member, status)
-            statuses[member.name] = status
+        for member, own in self.statuses.read(tx, deployment, self._monotonic):
+            status = statuses[member.name] = outage.excuse(member, own)
             verdict = self._confirm(tx, member, status, now)
             if verdict is Verdict.CONVERGED:
                 self._converged.add(member.name)  # a later restart does not delay the others
@@ -196,13 +195,13 @@ class Tracker:
                 failed[member.name] = status
             elif member.name not in self._converged:
                 waiting[member.name] = status
-        self.task_count = sum(len(status.progress.task_ids) for status in statuses.values())
         return statuses, failed, waiting
 
     def _confirm(self, tx: ReadTx, member: Member, status: Status, now: float) -> Verdict:
         """Return the verdict once it has lasted for the monitor period, and WAITING until then."""
         service, progress = status.service, status.progress
-        age = self._age(member.name, "verdict", (progress.verdict, progress.task_ids))
+        value = progress.verdict, progress.task_ids
+        age = self._age(member.name, "verdict", value, lambda: _uptime(tx, status, now))
         if progress.is_final or progress.verdict is Verdict.WAITING:
             return progress.verdict
         if progress.verdict is Verdict.FAILED and start_order.unmet_dependencies(tx, service):
@@ -217,12 +216,25 @@ class Tracker:
         self.monitor_ends_at = min(self.monitor_ends_at, self._monotonic + period - age)
         return Verdict.WAITING
 
-    def _age(self, name: str, aspect: str, value: object) -> float:
-        """Return for how long an aspect of a service has had this value."""
+    def _age(
+        self, name: str, aspect: str, value: object, initial: Callable[[], float] = float
+    ) -> float:
+        """Return for how long an aspect of a service has had this value.
+
+        `initial` is the age of a new value. It cannot precede the previous decision.
+        """
         known = self._periods.get((name, aspect))
         if known is None or known[0] != value:
-            known = self._periods[name, aspect] = value, self._monotonic
+            since = self._monotonic - min(initial(), self._unobserved)
+            known = self._periods[name, aspect] = value, since
         return self._monotonic - known[1]
+
+
+def _uptime(tx: ReadTx, status: Status, now: float) -> float:
+    """Return for how long all tasks of a converged service have run, by this manager's clock."""
+    task_ids = status.progress.task_ids if status.progress.verdict is Verdict.CONVERGED else ()
+    current = filter(None, map(tx.tasks.get, task_ids))
+    return max(0.0, now - max(map(tasks.since, current), default=now))
 
 
 def _starts_despite(tx: ReadTx, pending: Sequence[Member], failed: Collection[str]) -> bool:
