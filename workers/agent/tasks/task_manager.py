@@ -272,7 +272,7 @@ class TaskManager:
             return await self._stop()
         if call is Call.PREPARE:
             await self._statuses.wait_saved()
-            async with self._starts.begin(self.task.service_id):
+            async with self._starts.begin(self.task.service_id, call):
                 await (await self._engine.get(call)).prepare()
         elif call is Call.RESET:
             await (await self._engine.get(call)).reset()
@@ -293,7 +293,7 @@ class TaskManager:
         await self._router.prepare(self.task)
         # Save first, so that after a crash the database shows that the task may have started.
         await self._statuses.wait_saved()
-        async with self._starts.begin(self.task.service_id):
+        async with self._starts.begin(self.task.service_id, Call.START):
             await self._watch.start(await self._engine.get(Call.START))
         details = await self._engine.details()
         if self.task.endpoint.ports and details.HasField("container"):
