@@ -29,6 +29,8 @@ from workers.agent.problems import Problems
 from workers.agent.tasks.task_set import TaskSet
 
 _INTERVAL_SECONDS: Final = 1.0
+_SECONDS_PER_START: Final = 0.01
+_MAX_DELAY_SECONDS: Final = 3.0
 _MAX_LISTED_TASKS: Final = 10
 _MAX_ABSENCES: Final = 200  # The status must fit in one message.
 _MAX_STATE_BYTES: Final = 300 << 10
@@ -99,6 +101,7 @@ class StatusReporter:
             ):
                 group.create_task(self._follow(source))
             while True:
+                await self._wait_for_burst(clock)
                 self._changed.clear()
                 self.report()
                 await clock.sleep(_INTERVAL_SECONDS)
@@ -138,6 +141,11 @@ class StatusReporter:
         if status != self._reported:
             self._link.report(Status(status))
             self._reported = status
+
+    async def _wait_for_burst(self, clock: Clock) -> None:
+        """Let many tasks start first. The report would describe each, and be outdated at once."""
+        starting = sum(manager.is_starting for manager in self._tasks.managers())
+        await clock.sleep(min(starting * _SECONDS_PER_START, _MAX_DELAY_SECONDS))
 
     def _is_settled(self) -> bool:
         """Return False during an outage or a pending restart, which change without events."""

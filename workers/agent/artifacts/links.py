@@ -67,12 +67,17 @@ class CurrentLinks:
 
     async def run(self, changes: AsyncIterator[None]) -> None:
         """Update the links after each change to the tasks, until cancelled."""
+        is_in_use = await asyncio.to_thread(os.path.exists, self._dirs.current)
         async for _ in changes:
             while True:
-                local_tasks = list(self._local_tasks())
-                is_final = not any(map(_is_on_probation, local_tasks))
+                local_tasks, is_final = list(self._local_tasks()), True
                 pause = _PAUSE_SECONDS * max(1, len(local_tasks) / _TASKS_PER_PAUSE)
-                await self.update()
+                is_in_use = is_in_use or any(
+                    options.of_task(item.task).artifact for item in local_tasks
+                )
+                if is_in_use:  # Many nodes never have a release.
+                    is_final = not any(map(_is_on_probation, local_tasks))
+                    await self.update()
                 await self._clock.sleep(_RETRY_SECONDS if self._failures.error else pause)
                 if is_final and not self._failures.error:
                     break
