@@ -2,6 +2,8 @@
 
 Only one request is in flight at a time, and changes made meanwhile go into the next. Batches thus
 grow under load without adding latency when idle. Each new session receives all statuses again.
+
+Most tasks pass through PREPARING and STARTING at once, so these are reported only if they last.
 """
 
 import asyncio
@@ -11,8 +13,10 @@ from random import Random
 from typing import Final
 
 from swarmd import api
+from swarmd.api import conditions
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
+from swarmd.concurrency import wait_event
 from swarmd.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -30,6 +34,9 @@ Update = api.UpdateTaskStatusRequest.TaskStatusUpdate
 Send = Callable[[Sequence[Update]], Awaitable[None]]
 
 MAX_BATCH_SIZE: Final = 1024
+PASSING_SECONDS: Final = 0.5
+_TIMER_SECONDS: Final = 0.05  # States that are due this close together share a request.
+_PASSING: Final = (api.TaskState.ACCEPTED, api.TaskState.PREPARING, api.TaskState.STARTING)
 _MIN_RETRY_SECONDS: Final = 0.1
 _MAX_RETRY_SECONDS: Final = 8.0
 # These errors mean that the session is invalid, so retrying within it is pointless.
@@ -45,6 +52,7 @@ class Reporter:
         self._rng = rng
         self._latest: dict[str, api.TaskStatus] = {}
         self._unsent: dict[str, None] = {}  # Used as an ordered set.
+        self._held: dict[str, float] = {}  # When to send each passing state, earliest first.
         self._unacknowledged: set[str] = set()
         self._progress = asyncio.Event()
         self._wake = asyncio.Event()
@@ -56,7 +64,11 @@ class Reporter:
         if known is not None and (known.state > status.state or known == status):
             return
         self._latest[task_id] = status
-        self._unsent[task_id] = None
+        self._held.pop(task_id, None)
+        if status.state in _PASSING and not (status.err or conditions.stop_reason(status)):
+            self._held[task_id] = self._clock.monotonic() + PASSING_SECONDS
+        else:
+            self._unsent[task_id] = None
         self._unacknowledged.add(task_id)
         self._wake.set()
 
@@ -64,6 +76,7 @@ class Reporter:
         """Discard the status of a task that was unassigned or is about to be restarted."""
         self._latest.pop(task_id, None)
         self._unsent.pop(task_id, None)
+        self._held.pop(task_id, None)
         self._acknowledge([task_id])
 
     def is_acknowledged(self, task_id: str) -> bool:
@@ -77,7 +90,7 @@ class Reporter:
             await self._progress.wait()
 
     def _acknowledge(self, task_ids: list[str]) -> None:
-        self._unacknowledged -= {task_id for task_id in task_ids if task_id not in self._unsent}
+        self._unacknowledged -= set(task_ids).difference(self._unsent).difference(self._held)
         self._progress.set()
 
     async def run(self, send: Send) -> None:
@@ -86,19 +99,30 @@ class Reporter:
         Raise the error from `send` if the dispatcher no longer accepts the session.
         """
         backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, self._rng)
-        self._unsent = dict.fromkeys(self._latest)
+        self._unsent, self._held = dict.fromkeys(self._latest), {}
         self._batch_size = MAX_BATCH_SIZE
         with self._failures:
             while True:
-                while not self._unsent:
+                seconds = self._release_held()
+                if not self._unsent:
                     self._failures.clear()
                     self._wake.clear()
-                    await self._wake.wait()
-                if await self._report(send):
+                    await wait_event(self._wake, self._clock, seconds)
+                elif await self._report(send):
                     backoff.reset()
                     self._failures.clear()
                 else:
                     await self._clock.sleep(backoff.next())
+
+    def _release_held(self) -> float | None:
+        """Queue the passing states that have lasted, and return the time until the next one has."""
+        while self._held:
+            task_id, due = next(iter(self._held.items()))
+            if (seconds := due - self._clock.monotonic()) > _TIMER_SECONDS:
+                return seconds
+            del self._held[task_id]
+            self._unsent[task_id] = None
+        return None
 
     async def _report(self, send: Send) -> bool:
         """Send one batch. Return False if the caller should back off before the next."""

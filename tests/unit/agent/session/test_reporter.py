@@ -80,14 +80,14 @@ async def test_status_is_reported_immediately(reporter, dispatcher, session) -> 
 
 async def test_changes_during_a_report_are_batched(reporter, dispatcher, session) -> None:
     dispatcher.unblocked.clear()
-    reporter.update("a", status(State.PREPARING))
+    reporter.update("a", status(State.READY))
     await asyncio.sleep(0)
-    for state in (State.READY, State.STARTING, State.RUNNING):
+    for state in (State.STARTING, State.RUNNING):
         reporter.update("a", status(state))
     reporter.update("b", status(State.RUNNING))
     dispatcher.unblocked.set()
     await dispatcher.wait_received({"a": State.RUNNING, "b": State.RUNNING})
-    assert [{"a": State.PREPARING}, {"a": State.RUNNING, "b": State.RUNNING}] == dispatcher.reports
+    assert [{"a": State.READY}, {"a": State.RUNNING, "b": State.RUNNING}] == dispatcher.reports
 
 
 async def test_earlier_state_is_ignored(reporter, dispatcher, session) -> None:
@@ -157,3 +157,16 @@ async def test_invalid_session_stops_the_reporter(reporter, dispatcher) -> None:
     reporter.update("a", status(State.RUNNING))
     with pytest.raises(InvalidArgumentError):
         await reporter.run(dispatcher.send)
+
+
+async def test_passing_state_is_reported_only_if_it_lasts(reporter, dispatcher, session, clock):
+    reporter.update("quick", status(State.PREPARING))
+    reporter.update("slow", status(State.STARTING))
+    reporter.update("blocked", api.TaskStatus(state=State.PREPARING, err="no image"))
+    await clock.wait_sleepers()
+    reporter.update("quick", status(State.RUNNING))
+    await dispatcher.wait_received({"blocked": State.PREPARING, "quick": State.RUNNING})
+    assert not reporter.is_acknowledged("slow")
+    clock.advance(seconds=0.5)
+    await reporter.wait_acknowledged()
+    assert [["blocked"], ["quick"], ["slow"]] == list(map(list, dispatcher.reports))
