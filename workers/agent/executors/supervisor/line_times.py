@@ -23,18 +23,19 @@ class IndexWriter:
     def __init__(self, log: str) -> None:
         self._log = log
         self._file = -1
-        self._bytes = 0
+        self.size = 0
         self._last = 0.0
 
     def record(self, offset: int, now: float) -> None:
         """Record the time of the data at `offset`."""
-        if abs(now - self._last) < _RESOLUTION_SECONDS or self._bytes > offset + _SPARE_BYTES:
+        if abs(now - self._last) < _RESOLUTION_SECONDS or self.size > offset + _SPARE_BYTES:
             return
         with contextlib.suppress(OSError):
             if self._file < 0:
                 flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
                 self._file = os.open(path(self._log), flags, 0o644)
-            self._bytes += os.write(self._file, pack(offset, now))
+                self.size = os.fstat(self._file).st_size
+            self.size += os.write(self._file, pack(offset, now))
             self._last = now
 
     def restart(self) -> None:
@@ -42,7 +43,7 @@ class IndexWriter:
         self.close()
         with contextlib.suppress(OSError):
             os.unlink(path(self._log))  # noqa: PTH108
-        self._bytes, self._last = 0, 0.0
+        self.size, self._last = 0, 0.0
 
     def close(self) -> None:
         if self._file >= 0:

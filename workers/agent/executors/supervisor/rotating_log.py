@@ -32,6 +32,23 @@ def rotate(path: str, backups: int) -> None:
             line_times.move(source, destination)
 
 
+def split(data: bytes, used: int, max_bytes: int, backups: int) -> list[bytes]:
+    """Divide data between a file that has `used` bytes and new ones, if possible at line ends.
+
+    The first part is for the current file. Parts that later ones would push out are omitted.
+    """
+    if not (data and max_bytes) or used + len(data) <= max_bytes:
+        return [data]
+    parts, room = [], max(0, max_bytes - used)
+    start = max(0, len(data) - max_bytes * (backups + 2))
+    while len(data) - start > room:
+        end = data.rfind(b"\n", start, start + room) + 1 or start + room * (room == max_bytes)
+        parts.append(data[start:end])
+        start, room = end, max_bytes
+    parts.append(data[start:])
+    return parts if len(parts) <= backups + 1 else [b"", *parts[-backups - 1 :]]
+
+
 class RotatingLog:
     """A log that is created on first write. Its methods block, and never raise OSError.
 
@@ -62,18 +79,13 @@ class RotatingLog:
 
     def write(self, data: bytes, now: float) -> None:
         """Append data that was produced at the given time."""
-        data = output = self.unwritten + data
+        parts = [self.unwritten + data]
         try:
-            for _ in range(external_rotation.MAX_ATTEMPTS):
-                self._close_if_moved()
-                size, data = self._prepare(), output
-                if self._index and data:
-                    self._index.record(size, now)
-                while data:
-                    data = data[os.write(self._file, data) :]
-                if self._index or not external_rotation.may_miss_output(self._file, self._path):
-                    break
-            self._prepare()
+            parts = split(parts[0], self._used_bytes(), self.max_bytes, self.backups)
+            self._append(parts, now)
+            while parts:
+                self._rotate()
+                self._append(parts, now)
         except OSError as error:
             self.close()
             if not self._has_failed:
@@ -81,6 +93,7 @@ class RotatingLog:
             self._has_failed = True
         else:
             self._has_failed = False
+        data = b"".join(parts)
         self.unwritten = data[max(0, len(data) - self._keep_bytes) :]
 
     def reopen(self) -> None:
@@ -113,19 +126,35 @@ class RotatingLog:
             self.close()
 
     def _prepare(self) -> int:
-        """Open the file, rotate it if it is full, and return its size."""
+        """Open the file, and return its size."""
+        self._close_if_moved()
         if self._file < 0:
             self._open()
-        size = os.fstat(self._file).st_size
-        if not 0 < self.max_bytes <= size:
-            return size
+        return os.fstat(self._file).st_size
+
+    def _used_bytes(self) -> int:
+        """Return the size that counts against the limit. Short lines have a large index."""
+        return self._prepare() + (self._index.size if self._index else 0)
+
+    def _append(self, parts: list[bytes], now: float) -> None:
+        """Write and remove the first part. After an error, its unwritten end remains."""
+        data = parts[0]
+        for _ in range(external_rotation.MAX_ATTEMPTS):
+            size, parts[0] = self._prepare(), data
+            if self._index and data:
+                self._index.record(size, now)
+            while parts[0]:
+                parts[0] = parts[0][os.write(self._file, parts[0]) :]
+            if self._index or not external_rotation.may_miss_output(self._file, self._path):
+                break
+        del parts[0]
+
+    def _rotate(self) -> None:
         if self.backups:
             rotate(self._path, self.backups)
         else:
             os.ftruncate(self._file, 0)
         self._restart()
-        self._open()
-        return 0
 
     def _open(self) -> None:
         try:

@@ -308,6 +308,7 @@ def test_file_is_rotated_while_the_release_link_is_missing(plugin: Plugin, publi
     write(b"1")
     (public / "current").unlink()
     write(b"2")
+    write(b"3")
     assert "12" == (public / "releases/1/log/a.1").read_text()
 
 

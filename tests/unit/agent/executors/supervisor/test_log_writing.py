@@ -1,8 +1,12 @@
 """Tests for writing logs on a disk that fails or stalls."""
 
 from pathlib import Path
+from random import Random
 from types import SimpleNamespace
 
+import pytest
+
+from workers.agent.executors.supervisor.plugin.log_file import LogFile
 from workers.agent.executors.supervisor.plugin.log_queue import QueuedLog
 from workers.agent.executors.supervisor.rotating_log import RotatingLog
 
@@ -11,7 +15,7 @@ CHUNK = bytes(128 << 10)
 
 def test_failed_rotation_is_repeated_and_reported_once(tmp_path: Path):
     warnings = []
-    log = RotatingLog(str(tmp_path / "log"), 4, 1, warnings.append)
+    log = RotatingLog(str(tmp_path / "log"), 5, 1, warnings.append)
     (tmp_path / "log.1").mkdir()
     for data in (b"full\n", b"lost\n", b"lost\n"):
         log.write(data, 0)
@@ -49,3 +53,25 @@ def test_full_backlog_pauses_its_source_until_the_queue_stalls():
     for job in jobs:
         job()
     assert [CHUNK] * 8 + [b"last words"] == written
+
+
+@pytest.mark.parametrize("driver", ["default", "file"])
+@pytest.mark.parametrize("backups", [0, 1, 3])
+@pytest.mark.parametrize("line", [b"%d\n", b"%099d\n", b"%d,"])
+def test_log_keeps_its_newest_output_within_the_limit(tmp_path: Path, driver, backups, line):
+    rng, path, written = Random(backups), str(tmp_path / "log"), b""
+    own = RotatingLog(path, 1000, backups, pytest.fail, indexed=True)
+    copy = LogFile(path, None, pytest.fail)
+    for now, count in enumerate([1] * 70 + rng.choices([1, 9, 100, 2000], k=20), 1):
+        data = b"".join(line % (len(written) + number) for number in range(count))
+        own.write(data, now) if driver == "default" else copy.write(data, 1000, backups)
+        written += data
+        files = {file.name: file.read_bytes() for file in tmp_path.iterdir()}
+        logs = [files[name] for name in sorted(files, reverse=True) if "times" not in name]
+        assert max(map(len, logs)) <= 1000
+        assert sum(map(len, files.values())) <= 1016 * (backups + 1)  # one entry of the index
+        assert written.endswith(kept := b"".join(logs))
+        assert len(kept) >= min(len(data), 900 * backups + 1)
+        assert b"," in line or all(log.endswith(b"\n") for log in logs)
+    own.close()
+    copy.close()

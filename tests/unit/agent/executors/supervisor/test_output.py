@@ -63,9 +63,9 @@ async def test_since_skips_older_files(directory: Path) -> None:
     assert [b"4\n"] == [line.data for line in lines]
 
 
-def write_log(file: Path, *chunks: tuple[float, str], backups: int = 1) -> None:
+def write_log(file: Path, *chunks: tuple[float, str], backups: int = 1, size: int = 10) -> None:
     """Write (time, text) chunks as the plugin does."""
-    log = RotatingLog(str(file), 10, backups, pytest.fail, indexed=True)
+    log = RotatingLog(str(file), size, backups, pytest.fail, indexed=True)
     for now, text in chunks:
         log.write(text.encode(), now)
     log.close()
@@ -73,7 +73,7 @@ def write_log(file: Path, *chunks: tuple[float, str], backups: int = 1) -> None:
 
 async def test_index_provides_line_times(tmp_path: Path) -> None:
     chunks = [(10.0, "1\n2\n"), (11.5, "3"), (12.0, "3\n4\n"), (13.0, "5\n"), (14.0, "6\n")]
-    write_log(tmp_path / "stdout.log", *chunks)
+    write_log(tmp_path / "stdout.log", *chunks, size=60)  # with three entries of the index
     assert (tmp_path / "stdout.log.1.times").exists()
     lines = await read(tmp_path)
     assert [10.0, 10.0, 11.5, 12.0, 13.0, 14.0] == [line.time for line in lines]

@@ -8,6 +8,7 @@ from typing import Final
 
 from swarmd.system import external_rotation, log_paths
 from swarmd.system.file_access import User
+from workers.agent.executors.supervisor.rotating_log import split
 
 _RECHECK_SECONDS: Final = 1.0
 
@@ -27,19 +28,16 @@ class LogFile:
         self._has_failed = False
 
     def write(self, data: bytes, max_bytes: int, backups: int) -> None:
-        """Append data, and rotate the file if it has reached `max_bytes`, unless that is 0."""
+        """Append data, and rotate the file before it exceeds `max_bytes`, unless that is 0."""
         try:
-            for _ in range(external_rotation.MAX_ATTEMPTS):
-                self._prepare()
-                if self._file < 0:
-                    return
-                remaining = data
-                while remaining:
-                    remaining = remaining[os.write(self._file, remaining) :]
-                if not external_rotation.may_miss_output(self._file, self._name, self._directory):
-                    break
-            if 0 < max_bytes <= os.lseek(self._file, 0, os.SEEK_CUR):
+            self._prepare()
+            if self._file < 0:
+                return
+            first, *others = split(data, os.fstat(self._file).st_size, max_bytes, backups)
+            self._append(first)
+            for part in others:
                 self._open(rotate=backups)
+                self._append(part)
         except OSError as error:
             if not self._has_failed:
                 self._warn(f"dropping task output: cannot write to {self._path}: {error.strerror}")
@@ -51,6 +49,15 @@ class LogFile:
         """Close the file. The next write opens it again."""
         self._next_check = 0.0
         self._close_file()
+
+    def _append(self, data: bytes) -> None:
+        for _ in range(external_rotation.MAX_ATTEMPTS):
+            remaining = data
+            while remaining:
+                remaining = remaining[os.write(self._file, remaining) :]
+            if not external_rotation.may_miss_output(self._file, self._name, self._directory):
+                return
+            self._prepare()
 
     def _prepare(self) -> None:
         """Reopen the file if it was moved, and regularly in case the rest of its path changed."""
