@@ -14,4 +14,4 @@ os._exit(0)
 
 async def test_busy_pipe_grows_and_loses_nothing(engine: HostEngine) -> None:
     *lines, size = (await engine.run_task(sys.executable, "-Sc", WRITER)).split()
-    assert (["x" * 999] * 1000, 256 << 10) == (lines, int(size))
+    assert (["x" * 999] * 1000, 1 << 20) == (lines, int(size))

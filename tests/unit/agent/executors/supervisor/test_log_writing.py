@@ -52,7 +52,7 @@ def test_full_backlog_pauses_its_source_until_the_queue_stalls():
     log.put(b"dropped")
     for job in jobs:
         job()
-    assert [CHUNK] * 8 + [b"last words"] == written
+    assert [CHUNK] * 16 + [b"last words"] == written
 
 
 @pytest.mark.parametrize("driver", ["default", "file"])

@@ -7,7 +7,7 @@ from typing import Final
 
 from workers.agent.executors.supervisor.plugin.work_queue import WorkQueue
 
-_MAX_LOG_BYTES: Final = 1 << 20
+_MAX_LOG_BYTES: Final = 2 << 20  # more than one read
 _MAX_QUEUE_BYTES: Final = 16 << 20
 _CHUNK_OVERHEAD_BYTES: Final = 512
 _STALL_SECONDS: Final = 5.0

@@ -2,11 +2,14 @@
 
 Files are opened on first write. Many tasks stay silent for a long time and would otherwise each
 hold two descriptors.
+
+A busy stream gets a large pipe and is read at short intervals, instead of after each of its writes.
 """
 
 import contextlib
 import fcntl
 import os
+import time
 from typing import Any, Final
 
 from supervisor.dispatchers import POutputDispatcher
@@ -15,8 +18,10 @@ from workers.agent.executors.supervisor.plugin.log_forwarder import Forward
 from workers.agent.executors.supervisor.plugin.log_queue import QueuedLog
 from workers.agent.executors.supervisor.rotating_log import RotatingLog
 
-_LARGE_PIPE_BYTES: Final = 256 << 10
-_MIN_FILE_BYTES: Final = 16 * _LARGE_PIPE_BYTES  # A file exceeds its limit by up to one read.
+_BUSY_BYTES: Final = 32 << 10  # in one read
+_LARGE_PIPE_BYTES: Final = 1 << 20
+_PAUSE_SECONDS: Final = 0.001
+_QUIET_SECONDS: Final = 1.0
 
 
 class TaskOutput(POutputDispatcher):  # type: ignore[misc]
@@ -26,6 +31,9 @@ class TaskOutput(POutputDispatcher):  # type: ignore[misc]
     _forward: Forward | None = None
     _backlogs: tuple[QueuedLog, ...] = ()
     _has_output = False
+    _usual_capacity = 0  # Set while the pipe is enlarged.
+    _resume_at = 0.0
+    _busy_at = 0.0
 
     def _init_normallog(self) -> None:
         config = self.process.config
@@ -42,30 +50,49 @@ class TaskOutput(POutputDispatcher):  # type: ignore[misc]
                 self._backlogs += (backlog,) if backlog else ()
 
     def readable(self) -> bool:
-        return not self.closed and not any(map(QueuedLog.should_pause, self._backlogs))
+        if self.closed or (self._usual_capacity and self._is_filling()):
+            return False
+        return not (self._has_output and any(map(QueuedLog.should_pause, self._backlogs)))
 
     def handle_read_event(self) -> None:
         """Empty the pipe with one read, because supervisord reads only once after an exit."""
         capacity = fcntl.fcntl(self.fd, fcntl.F_GETPIPE_SZ)
         try:
-            data = os.read(self.fd, capacity)
+            size = self._read(capacity)
         except BlockingIOError:
             return
-        self._log(data)
-        if not data:
+        now = time.monotonic()
+        self._resume_at = now + _PAUSE_SECONDS if size < capacity // 2 else now
+        if not size:
             self.close()
-        elif capacity // 2 < len(data) and capacity < _LARGE_PIPE_BYTES:
-            self._enlarge_pipe()
+        elif size >= _BUSY_BYTES:
+            self._busy_at = now
+            self._enlarge_pipe(capacity)
 
-    def _enlarge_pipe(self) -> None:
-        """Read a busy stream in fewer iterations. The kernel limits a user's total pipe size."""
-        settings = self.process.settings
-        if any(target.protocol != "file" for target in settings.log_targets):
+    def _read(self, capacity: int) -> int:
+        data = os.read(self.fd, capacity)
+        self._log(data)
+        return len(data)
+
+    def _enlarge_pipe(self, capacity: int) -> None:
+        if any(target.protocol != "file" for target in self.process.settings.log_targets):
             return  # Their lines are formatted in the loop, which a larger read would hold up.
-        limits = (settings.log_bytes, *(target.max_bytes for target in settings.log_targets))
-        if not any(0 < limit < _MIN_FILE_BYTES for limit in limits):
+        if capacity < _LARGE_PIPE_BYTES:
             with contextlib.suppress(OSError):
                 fcntl.fcntl(self.fd, fcntl.F_SETPIPE_SZ, _LARGE_PIPE_BYTES)
+                self._usual_capacity = capacity
+
+    def _is_filling(self) -> bool:
+        """Return whether to let a large pipe fill. Shrink it once its stream is quiet."""
+        now = time.monotonic()
+        if now < self._resume_at:
+            self.process.owner.wake_within(self._resume_at - now)
+            return True
+        if now > self._busy_at + _QUIET_SECONDS:  # The kernel limits a user's total pipe size.
+            with contextlib.suppress(OSError):
+                fcntl.fcntl(self.fd, fcntl.F_SETPIPE_SZ, self._usual_capacity)
+                self._usual_capacity = 0
+        return False
 
     def reopenlogs(self) -> None:
         if self._file and self._has_output:
