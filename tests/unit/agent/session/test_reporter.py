@@ -160,6 +160,7 @@ async def test_invalid_session_stops_the_reporter(reporter, dispatcher) -> None:
 
 
 async def test_passing_state_is_reported_only_if_it_lasts(reporter, dispatcher, session, clock):
+    await asyncio.sleep(0)  # A new session sends everything at once.
     reporter.update("quick", status(State.PREPARING))
     reporter.update("slow", status(State.STARTING))
     reporter.update("blocked", api.TaskStatus(state=State.PREPARING, err="no image"))
@@ -167,6 +168,7 @@ async def test_passing_state_is_reported_only_if_it_lasts(reporter, dispatcher, 
     reporter.update("quick", status(State.RUNNING))
     await dispatcher.wait_received({"blocked": State.PREPARING, "quick": State.RUNNING})
     assert not reporter.is_acknowledged("slow")
+    await clock.wait_sleepers()
     clock.advance(seconds=0.5)
     await reporter.wait_acknowledged()
     assert [["blocked"], ["quick"], ["slow"]] == list(map(list, dispatcher.reports))
