@@ -16,6 +16,7 @@ LIBC: Final = ctypes.CDLL(None, use_errno=True)
 _SYS_PIDFD_SEND_SIGNAL: Final = 424
 _SYS_PIDFD_OPEN: Final = 434
 _SYS_CLOSE_RANGE: Final = 436
+_SPLICE_F_NONBLOCK: Final = 2
 _MFD_CLOEXEC: Final = 1
 _PR_SET_PDEATHSIG: Final = 1
 
@@ -50,6 +51,12 @@ def closerange(first: int, end: int) -> None:
     """
     if first < end and LIBC.syscall(_SYS_CLOSE_RANGE, first, end - 1, 0):
         os.closerange(first, end)  # noqa: TID251 - Linux before 5.9
+
+
+def splice(source: int, destination: int, count: int) -> int:
+    """Move bytes out of a pipe, and return their number. It never waits for a pipe."""
+    size = ctypes.c_size_t(count)
+    return check(LIBC.splice(source, None, destination, None, size, _SPLICE_F_NONBLOCK))
 
 
 def memfd_create(name: str) -> int:

@@ -4,12 +4,13 @@ supervisord imports this module, so it must use only the standard library.
 """
 
 import contextlib
+import fcntl
 import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from swarmd.system import external_rotation
+from swarmd.system import external_rotation, libc
 from workers.agent.executors.supervisor import line_times
 
 _APPEND: Final = os.O_WRONLY | os.O_APPEND | os.O_CREAT
@@ -96,6 +97,17 @@ class RotatingLog:
         data = b"".join(parts)
         self.unwritten = data[max(0, len(data) - self._keep_bytes) :]
 
+    def drain(self, pipe: int, count: int, now: float) -> None:
+        """Append the `count` bytes in a pipe, and close it. The log must be indexed."""
+        assert self._index is not None
+        with open(pipe, "rb", buffering=0) as source:
+            with contextlib.suppress(OSError):
+                if count and self._used_bytes() + count <= self.max_bytes:
+                    self._index.record(os.lseek(self._file, 0, os.SEEK_END), now)
+                    count -= self._splice(pipe, count)
+            if count:  # It needs a rotation, or has an error to report.
+                self.write(source.read(count), now)
+
     def reopen(self) -> None:
         """Create the file, or continue in a new one if it was moved."""
         self.close()
@@ -148,6 +160,13 @@ class RotatingLog:
             if self._index or not external_rotation.may_miss_output(self._file, self._path):
                 break
         del parts[0]
+
+    def _splice(self, pipe: int, count: int) -> int:
+        fcntl.fcntl(self._file, fcntl.F_SETFL, 0)  # The kernel refuses O_APPEND.
+        try:
+            return libc.splice(pipe, self._file, count)
+        finally:
+            fcntl.fcntl(self._file, fcntl.F_SETFL, os.O_APPEND)
 
     def _rotate(self) -> None:
         if self.backups:

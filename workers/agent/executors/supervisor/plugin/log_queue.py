@@ -27,11 +27,15 @@ class QueuedLog:
         self._written_bytes = 0  # Only the queue's thread changes this.
 
     def put(self, data: bytes) -> None:
+        self.submit(partial(self._write, data), len(data) + _CHUNK_OVERHEAD_BYTES)
+
+    def submit(self, write: Callable[[float], None], size: int) -> bool:
+        """Queue a write that holds `size` bytes. Return False if it is dropped."""
         if self._is_full() and self._is_stalled():
-            return
-        size = len(data) + _CHUNK_OVERHEAD_BYTES
+            return False
         self._submitted_bytes += size
-        self._queue.submit(partial(self._run, data, time.time(), size), size)
+        self._queue.submit(partial(self._run, write, time.time(), size), size)
+        return True
 
     def should_pause(self) -> bool:
         """Return whether the source should wait. If so, the queue reports its next progress."""
@@ -47,8 +51,8 @@ class QueuedLog:
     def _is_stalled(self) -> bool:
         return self._queue.lag > _STALL_SECONDS
 
-    def _run(self, data: bytes, now: float, size: int) -> None:
+    def _run(self, write: Callable[[float], None], now: float, size: int) -> None:
         try:
-            self._write(data, now)
+            write(now)
         finally:
             self._written_bytes += size

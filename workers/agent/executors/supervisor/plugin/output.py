@@ -4,16 +4,20 @@ Files are opened on first write. Many tasks stay silent for a long time and woul
 hold two descriptors.
 
 A busy stream gets a large pipe and is read at short intervals, instead of after each of its writes.
+Unless a log driver needs them, its bytes stay in the kernel. They pass through a second pipe,
+because a splice to a stalled disk would lock the program's own.
 """
 
 import contextlib
 import fcntl
 import os
 import time
+from functools import partial
 from typing import Any, Final
 
 from supervisor.dispatchers import POutputDispatcher
 
+from swarmd.system import libc
 from workers.agent.executors.supervisor.plugin.log_forwarder import Forward
 from workers.agent.executors.supervisor.plugin.log_queue import QueuedLog
 from workers.agent.executors.supervisor.rotating_log import RotatingLog
@@ -70,9 +74,22 @@ class TaskOutput(POutputDispatcher):  # type: ignore[misc]
             self._enlarge_pipe(capacity)
 
     def _read(self, capacity: int) -> int:
+        if self._usual_capacity and self._file and not self._forward:
+            with contextlib.suppress(OSError):  # The pipe is empty, or the user has too many.
+                return self._splice(self._file, capacity)
         data = os.read(self.fd, capacity)
         self._log(data)
         return len(data)
+
+    def _splice(self, file: RotatingLog, capacity: int) -> int:
+        reader, writer = os.pipe()
+        with os.fdopen(writer, "wb", buffering=0), contextlib.ExitStack() as undo:
+            undo.callback(os.close, reader)
+            fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, capacity)
+            size = libc.splice(self.fd, writer, capacity)
+            if self._backlogs[0].submit(partial(file.drain, reader, size), capacity):
+                undo.pop_all()
+        return size
 
     def _enlarge_pipe(self, capacity: int) -> None:
         if any(target.protocol != "file" for target in self.process.settings.log_targets):
