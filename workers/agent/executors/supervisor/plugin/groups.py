@@ -36,6 +36,9 @@ class TaskGroup(ProcessGroup):  # type: ignore[misc]
             with process.owner.guard(process):
                 process.transition()
 
+    def get_dispatchers(self) -> dict[int, Any]:
+        return {}  # `Dispatchers` polls them.
+
     def before_remove(self) -> None:
         for process in self.processes.all():
             self.config.on_remove(process.settings.id)

@@ -53,10 +53,14 @@ class TaskOutput(POutputDispatcher):  # type: ignore[misc]
                 self._forward, backlog = self.process.owner.log_forwarder.open(settings, target)
                 self._backlogs += (backlog,) if backlog else ()
 
+    @property
+    def is_busy(self) -> bool:
+        return bool(self._usual_capacity)
+
     def readable(self) -> bool:
-        if self.closed or (self._usual_capacity and self._is_filling()):
+        if self.closed or (self.is_busy and self._is_filling()):
             return False
-        return not (self._has_output and any(map(QueuedLog.should_pause, self._backlogs)))
+        return not any(map(QueuedLog.should_pause, self._backlogs))
 
     def handle_read_event(self) -> None:
         """Empty the pipe with one read, because supervisord reads only once after an exit."""
@@ -74,7 +78,7 @@ class TaskOutput(POutputDispatcher):  # type: ignore[misc]
             self._enlarge_pipe(capacity)
 
     def _read(self, capacity: int) -> int:
-        if self._usual_capacity and self._file and not self._forward:
+        if self.is_busy and self._file and not self._forward:
             with contextlib.suppress(OSError):  # The pipe is empty, or the user has too many.
                 return self._splice(self._file, capacity)
         data = os.read(self.fd, capacity)

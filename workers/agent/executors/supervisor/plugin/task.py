@@ -28,6 +28,7 @@ from workers.agent.executors.supervisor.leftovers import (
 )
 from workers.agent.executors.supervisor.messages import ProgramSettings, ProgramStatus
 from workers.agent.executors.supervisor.plugin import run_steps
+from workers.agent.executors.supervisor.plugin.dispatchers import Dispatchers
 from workers.agent.executors.supervisor.plugin.listeners import Listeners
 from workers.agent.executors.supervisor.plugin.log_forwarder import LogForwarder
 from workers.agent.executors.supervisor.plugin.manual_restarts import PendingRestart
@@ -56,6 +57,7 @@ class Owner(Protocol):
     instance: str
     tree: CgroupTree
     spawner: Spawner
+    dispatchers: Dispatchers
     runtime_directories: RuntimeDirectories
     listeners: Listeners
     log_queue: WorkQueue
@@ -155,6 +157,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             self.findings.wait_status = signal.SIGKILL
         steps = (
             lambda: pid and self.config.options.kill(-pid, signal.SIGKILL),
+            lambda: self.owner.dispatchers.remove(dispatchers),
             lambda: self._close_logs(dispatchers.values()),
             self.resources.close,
             lambda: self.config.options.close_parent_pipes(pipes),
@@ -202,6 +205,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             self.resources.close()
             self.pipes, self.dispatchers = {}, {}
             self.findings.failure = self.spawnerr or "cannot fork"
+        self.owner.dispatchers.add(self.dispatchers)
         return pid
 
     def get_execv_args(self) -> tuple[str, list[str]]:
@@ -293,6 +297,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         return pid
 
     def _on_exec(self, descriptor: int, error: str) -> None:
+        self.owner.dispatchers.remove([descriptor])
         self.dispatchers.pop(descriptor, None)  # Its number will be reused.
         self.findings.failure += error
 
@@ -416,6 +421,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
                 os.killpg(group, signal.SIGKILL)
         self.state, self.findings.survivors = self._announced_state, []
         self.resources.close_stop_command()
+        self.owner.dispatchers.remove(self.dispatchers)
         dispatchers = list(self.dispatchers.values())
         super().finish(self.pid, self.findings.wait_status)
         self._close_logs(dispatchers)

@@ -45,8 +45,8 @@ class ExecPipe:
     def close(self, error: str = "") -> None:
         on_close, self._on_close = self._on_close, None
         if on_close:
-            os.close(self._descriptor)
             on_close(self._descriptor, error)
+            os.close(self._descriptor)
 
 
 class TaskResources:

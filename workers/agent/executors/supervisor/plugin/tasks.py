@@ -29,6 +29,7 @@ from workers.agent.executors.supervisor.messages import (
 )
 from workers.agent.executors.supervisor.plugin import manual_restarts, notify
 from workers.agent.executors.supervisor.plugin.descendants import Descendants
+from workers.agent.executors.supervisor.plugin.dispatchers import Dispatchers
 from workers.agent.executors.supervisor.plugin.groups import TaskGroups
 from workers.agent.executors.supervisor.plugin.listeners import Listeners
 from workers.agent.executors.supervisor.plugin.log_forwarder import LogForwarder
@@ -74,6 +75,7 @@ class Tasks:
         self.boot = secrets.token_hex(8)
         self.tree = CgroupTree.detect(instance)
         self.spawner = Spawner()
+        self.dispatchers = Dispatchers()
         # A separate queue, because tasks wait for their credentials to be deleted.
         deletions = Deletions(self._add_queue("deletions"), self._log.warn, of_task=True)
         self.runtime_directories = RuntimeDirectories(deletions)
@@ -358,6 +360,7 @@ class Tasks:
         for queue in (*self.log_forwarder.queues.values(), *reversed(self._queues)):
             queue.close(None if is_reloading else max(0.0, deadline - time.monotonic()))
         self.spawner.close()
+        self.dispatchers.close()
         self.notifier.close()
         self._wakeup.close()
 
