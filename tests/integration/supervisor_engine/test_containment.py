@@ -4,11 +4,13 @@ import asyncio
 import os
 import resource
 import signal
+import sys
 import tempfile
 import uuid
 from collections.abc import Callable
 from pathlib import Path
 
+import psutil
 import pytest
 
 from swarmd import api
@@ -226,3 +228,31 @@ async def test_fast_writer_loses_no_output(engine: HostEngine):
         await step()
     log = engine.state_dir.tasks / task.id / "stdout.log"
     assert await eventually(lambda: log.stat().st_size == 50_000_000)
+
+
+async def test_busy_program_exits_and_another_starts_while_the_log_stalls(
+    state_dir, inject, tmp_path
+):
+    os.mkfifo(pipe := tmp_path / "pipe")
+    target = "workers.agent.executors.supervisor.rotating_log:RotatingLog._splice"
+    inject(target, f"OSError(open('{pipe}').read())").touch()
+    async with host_engine(state_dir) as engine:
+        await engine.run_task("true")
+        descriptors = psutil.Process(engine.pid).num_fds()
+        for _ in range(2):
+            await (await engine.start_task("head", "-c", "50M", "/dev/zero")).wait()
+        with pipe.open("w"):  # Waits for the stalled write.
+            (tmp_path / "failing").unlink()
+        assert await eventually(lambda: psutil.Process(engine.pid).num_fds() <= descriptors)
+
+
+async def test_pipe_shrinks_when_its_program_is_quiet(engine: HostEngine):
+    script = """
+import fcntl, os, time
+usual = fcntl.fcntl(1, fcntl.F_GETPIPE_SZ)
+os.write(1, bytes(1 << 20))
+while fcntl.fcntl(1, fcntl.F_GETPIPE_SZ) != usual:
+    time.sleep(0.05)
+print("shrunk")
+"""
+    assert (await engine.run_task(sys.executable, "-Sc", script)).endswith("shrunk\n")

@@ -87,10 +87,13 @@ class TaskOutput(POutputDispatcher):  # type: ignore[misc]
 
     def _splice(self, file: RotatingLog, capacity: int) -> int:
         reader, writer = os.pipe()
-        with os.fdopen(writer, "wb", buffering=0), contextlib.ExitStack() as undo:
+        with contextlib.ExitStack() as undo:
             undo.callback(os.close, reader)
-            fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, capacity)
-            size = libc.splice(self.fd, writer, capacity)
+            try:
+                fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, capacity)
+                size = libc.splice(self.fd, writer, capacity)
+            finally:
+                os.close(writer)  # Later, this could wait for the disk too.
             if self._backlogs[0].submit(partial(file.drain, reader, size), capacity):
                 undo.pop_all()
         return size
