@@ -32,7 +32,9 @@ from workers.manager.deployments.statuses import get_status
 from workers.manager.write_retry import is_store_failure
 
 _ID: Final = re.compile(r"[0-9a-z]{25}")
-_WAIT_SECONDS: Final = 0.5
+_MIN_WAIT_SECONDS: Final = 0.5
+_MAX_WAIT_SECONDS: Final = 3.0
+_WAIT_SECONDS_PER_REPLICA: Final = 0.005
 _MAX_PROGRESS: Final = 20
 
 
@@ -144,18 +146,16 @@ class DeploymentsApi(DeploymentsServicer):
     async def GetDeployment(
         self, request: messages.GetDeploymentRequest, context: Context
     ) -> messages.GetDeploymentResponse:
-        def is_known(deployment: Deployment | None) -> bool:
-            return (
-                deployment is not None
-                and deployment.meta.version.index == request.known_version
-                and deployments.is_active(deployment)
-            )
+        def is_known(deployment: Deployment) -> bool:
+            is_same = deployment.meta.version.index == request.known_version
+            return is_same and deployments.is_active(deployment)
 
-        if is_known(self._store.view().deployments.get(request.id)):
+        if (known := self._store.view().deployments.get(request.id)) and is_known(known):
+            seconds = _progress_interval(self._store.view(), known)
             select = Select(Deployment, where=lambda event: event.object.id == request.id)
             with contextlib.suppress(WatchOverflowError):
                 async with self._store.watch(select) as watcher:
-                    await watcher.next_within(_WAIT_SECONDS, self._clock)
+                    await watcher.next_within(seconds, self._clock)
         tx = self._store.view()
         if (deployment := tx.deployments.get(request.id)) is None:
             raise NotFoundError("deployment", request.id)
@@ -207,6 +207,13 @@ def _outdated_managers(tx: ReadTx, kind: str) -> str:
 def _has_unstored_specs(deployment: Deployment) -> bool:
     is_running = deployment.state == Deployment.RUNNING and not deployment.cause
     return is_running and any(member.pending for member in deployment.members)
+
+
+def _progress_interval(tx: ReadTx, deployment: Deployment) -> float:
+    """Return the time between two reports to a client. Each report evaluates every task."""
+    members = filter(None, (tx.services.get(member.service_id) for member in deployment.members))
+    replicas = sum(service.spec.replicated.replicas for service in members)
+    return min(max(_MIN_WAIT_SECONDS, replicas * _WAIT_SECONDS_PER_REPLICA), _MAX_WAIT_SECONDS)
 
 
 def _describe_progress(
