@@ -2,11 +2,13 @@
 
 import os
 from dataclasses import dataclass
+from unittest import mock
 
 import pytest
 
 from swarmd import api
 from swarmd.api.releases import artifacts
+from swarmd.clock import SystemClock
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock
@@ -132,3 +134,17 @@ async def test_link_is_not_removed_if_its_service_returns_during_a_sweep(node):
     node.tasks.clear()
     await node.links.remove(idle)
     assert "" == await node.linked()
+
+
+async def test_tasks_are_not_examined_until_one_has_a_release(node):
+    async def changes():
+        node.add("", name="plain")
+        yield
+        assert 0 == update.call_count
+        node.add("a")
+        yield
+
+    links = CurrentLinks(node.dirs, lambda: node.tasks, SystemClock())
+    with mock.patch.object(links, "update", wraps=links.update) as update:
+        await links.run(changes())
+    assert ["web"] == list(links.read())

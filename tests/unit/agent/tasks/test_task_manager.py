@@ -398,6 +398,15 @@ async def test_hung_service_leaves_start_slots_to_others(host, task) -> None:
     assert 7 == host.engine.count("prepare")
 
 
+async def test_start_does_not_wait_for_the_preparation_of_other_replicas(host) -> None:
+    first, *others = (builders.task(state=State.ASSIGNED, service_id="web") for _ in range(20))
+    host.engine.overrides = {other.id: TaskBehaviour(prepare_hangs=True) for other in others}
+    for task in (first, *others):
+        host.assign(task)
+    await settle()
+    assert State.RUNNING == host.statuses.states(first)[-1]
+
+
 async def test_slow_starts_do_not_block_others(host) -> None:
     slow = [builders.task(state=State.ASSIGNED) for _ in range(20)]
     host.engine.overrides = {task.id: TaskBehaviour(start_hangs=True) for task in slow}
