@@ -7,6 +7,7 @@ from swarmd.api.protos.deployments_pb2 import Deployment, GetDeploymentRequest
 from tests.unit.manager.deployments.stacks import member, migration
 from tests.unit.manager.history.releases import client
 from workers.manager.deployments import statuses
+from workers.manager.deployments.tracking import Succeed, Tracker
 
 
 def spy(owner, name):
@@ -34,10 +35,11 @@ async def test_converged_services_are_not_evaluated_while_another_is_awaited(pla
 
 async def test_monitor_period_counts_from_the_start_of_the_tasks(plane):
     deployment = await plane.begin(member("web", 1, update={"monitor": {"seconds": 1}}))
-    await plane.advance(0.9)  # The first check that sees them running is this late.
-    assert Deployment.RUNNING == plane.get(deployment).state
-    await plane.advance(0.11)
-    assert Deployment.SUCCEEDED == plane.get(deployment).state
+    tx, now, tracker = plane.store.view(), plane.clock.now(), Tracker(None)
+    tracker.decide(tx, Deployment(), now, 0.0)  # a check before the tasks existed
+    assert tracker.decide(tx, deployment, now + 0.75, 0.75) is None
+    assert isinstance(tracker.decide(tx, deployment, now + 1, 1.0), Succeed)
+    assert Tracker(None).decide(tx, deployment, now + 5, 5.0) is None  # as for a new leader
 
 
 async def test_progress_of_many_replicas_is_reported_less_often(plane):
