@@ -6,6 +6,7 @@ cancelled. It therefore never runs in a shared pool: each service has a few thre
 
 import asyncio
 import contextlib
+import itertools
 import os
 import threading
 from collections import defaultdict
@@ -13,10 +14,10 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
 from contextvars import Context, ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache, partial
 from queue import SimpleQueue
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar, cast
 from weakref import WeakValueDictionary
 
 from swarmd import api
@@ -32,10 +33,17 @@ STALL_SECONDS: Final = 3.0
 THREADS_PER_QUEUE: Final = 4
 _UNNAMED: Final = "this node's disk"
 _T = TypeVar("_T")
+_next_moment: Final = itertools.count().__next__
 
 
 class HungPathError(ExecutorError):
     """A call did not return within its time limit. The message names the path."""
+
+
+class _Result(NamedTuple):
+    moment: int
+    inputs: object
+    value: Any
 
 
 @dataclass(slots=True, eq=False)
@@ -46,6 +54,9 @@ class Call:
     function: Callable[[], Any]
     subject: str = _UNNAMED
     """What the function is accessing now."""
+    results: dict[str, _Result] = field(default_factory=dict)
+    """What the calls in its queue have shared."""
+    requested: int = field(default_factory=_next_moment)
 
 
 Start = Callable[[Call], asyncio.Future[Any]]
@@ -64,6 +75,19 @@ def accessing(subject: object) -> Iterator[None]:
         yield
     finally:
         call.subject = previous
+
+
+def shared(name: str, inputs: object, look_up: Callable[[], _T]) -> _T:
+    """Look something up once for all replicas that are waiting, if their inputs are equal.
+
+    A result is never older than the call that gets it, so it reflects every earlier edit of a file.
+    """
+    if (call := _current.get()) is None:
+        return look_up()
+    known = call.results.get(name)
+    if known is None or known.moment < call.requested or known.inputs != inputs:
+        known = call.results[name] = _Result(_next_moment(), inputs, look_up())
+    return cast("_T", known.value)
 
 
 def probe(paths: Iterable[str]) -> None:
@@ -119,6 +143,7 @@ class _Queue:
     def __init__(self) -> None:
         self.slots = asyncio.Semaphore(THREADS_PER_QUEUE)
         self.running: list[Call] = []
+        self.results: dict[str, _Result] = {}
 
     def obstacle(self, task_id: str) -> str:
         """Return the subject of the task's own call, or else of the oldest one."""
@@ -160,10 +185,8 @@ class TaskCalls:
     ) -> _T:
         """Return the function's result. Raise HungPathError after `seconds`, if that is set."""
         operation = function.__qualname__
-        queue, call = (
-            self._node.queue(self._task, operation),
-            Call(self._task, partial(function, *args)),
-        )
+        queue = self._node.queue(self._task, operation)
+        call = Call(self._task, partial(function, *args), results=queue.results)
         obstacle = partial(queue.obstacle, self._task.id)
         try:
             async with time_limit(seconds), self.reporting(obstacle):

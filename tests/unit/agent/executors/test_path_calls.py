@@ -2,6 +2,8 @@
 
 import asyncio
 import threading
+from concurrent.futures import Future
+from contextvars import Context
 
 import pytest
 
@@ -104,3 +106,28 @@ async def test_shortage_of_threads_is_temporary_and_loses_no_slot(node, monkeypa
         with pytest.raises(TemporaryError, match="new thread"):
             await task.run(node.read, "/srv")
     assert "/srv" == await task.run(node.read, "/srv")
+
+
+async def test_waiting_replicas_share_a_lookup_but_later_ones_repeat_it():
+    started, lookups = asyncio.Queue(), []
+
+    def start(call):
+        started.put_nowait((call, outcome := Future()))
+        return asyncio.wrap_future(outcome)
+
+    def plan(user):
+        return path_calls.shared("user", user, lambda: lookups.append(user) or len(lookups))
+
+    def request(user):
+        return owned.start(
+            TaskCalls(calls, api.Task(service_id="web"), pytest.fail).run(plan, user)
+        )
+
+    calls = PathCalls(SystemClock(), start)
+    async with OwnedTasks() as owned:
+        requests = [request("www") for _ in range(10)]
+        for number in range(12):
+            Context().run(path_calls._execute, *await started.get())
+            if number == 0:
+                requests += [request("www"), request("root")]
+        assert [1] * 10 + [2, 3] == await asyncio.gather(*requests)

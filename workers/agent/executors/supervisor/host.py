@@ -1,6 +1,7 @@
 """The host process executor's access to its host. The simulation replaces it."""
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from random import Random
 
 from swarmd import api
@@ -12,7 +13,7 @@ from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import Dependencies, dns_server
 from workers.agent.executors.errors import RejectedError
-from workers.agent.executors.path_calls import TaskCalls
+from workers.agent.executors.path_calls import TaskCalls, shared
 from workers.agent.executors.supervisor import (
     checks,
     command,
@@ -96,14 +97,16 @@ class ProcessHost:
         directories.prepare(container, options, settings)
 
     def find_command(self, settings: ProgramSettings, context: TaskContext) -> str:
-        return command.find(
-            settings.argv,
+        find = partial(
+            command.find,
+            settings.argv[:1],
             settings.environment.get("PATH", DEFAULT_PATH),
             settings.directory,
             must_exist=not context.creates(settings.directory),
             rules=settings.path_rules,
             is_path_secret="PATH" in context.secret_variables,
         )
+        return shared("command", (find.args, find.keywords), find)
 
     def in_task(
         self,

@@ -28,7 +28,7 @@ from workers.agent.executors.errors import (
 )
 from workers.agent.executors.exec import ExecProcess
 from workers.agent.executors.health import HealthCheck
-from workers.agent.executors.path_calls import STALL_SECONDS, TaskCalls
+from workers.agent.executors.path_calls import STALL_SECONDS, TaskCalls, shared
 from workers.agent.executors.supervisor import (
     activation,
     directories,
@@ -204,18 +204,23 @@ class Planner:
         self._network.allocate_port()
         container = self._expand(self._task, self._network.port)
         program.check(self._task, container)
-        if level := confinement.level_of(self._task):
-            self._sandbox_host.prepare(level)
-        context = self._system.look_up(container, options.of_task(self._task), host)
+        service = options.of_task(self._task)
+        inputs = self._task.spec.container, service, host  # No template affects the result.
+        context = shared("context", inputs, partial(self._look_up, container, host))
         context = replace(context, secret_variables=self._credentials.variables(container))
         settings = self._settings(container, context, host.unavailable)
         if self._network.is_private:
             self._system.check_namespaces(host)
             settings = replace(settings, network_setup=self._network.setup_script())
-        self._system.prepare_directories(container, options.of_task(self._task), settings)
+        self._system.prepare_directories(container, service, settings)
         if targets := self._log_targets(self._task):
             settings = replace(settings, log_targets=targets)
         return Plan(container, settings, context)
+
+    def _look_up(self, container: api.ContainerSpec, host: HostInfo) -> lookup.TaskContext:
+        if level := confinement.level_of(self._task):
+            self._sandbox_host.prepare(level)
+        return self._system.look_up(container, options.of_task(self._task), host)
 
     def _prepare_files(self, host: HostInfo) -> Plan:
         """Resolve the spec against this host and create the task's directory. Blocks."""
@@ -260,7 +265,7 @@ class Planner:
         service, files = options.of_task(self._task), self._files
         writable = [directory.path for directory in directories.of_service(service)]
         paths = replace(
-            self._sandbox_host.paths(),
+            shared("paths", (), self._sandbox_host.paths),
             release=files.release_path if files else "",
             writable=[*writable, files.data_path] if files else writable,
         )
