@@ -80,7 +80,9 @@ class Halt:
         """Return whether the service replaces no task, because it was just created or started."""
         wanted = slots.desired(self.tx.tasks.find(by.service(service.id)))
         return not service.HasField("update_status") and all(
-            task.spec_version.index >= member.spec_version for task in wanted
+            task.spec_version.index >= member.spec_version
+            or not (self._is_old(service, task) or _was_attempted(task))  # an earlier, equal spec
+            for task in wanted
         )
 
     def _halt_update(self, service: api.Service) -> Iterator[api.Service | api.Task]:

@@ -163,3 +163,14 @@ async def test_later_deployment_ends_the_effect_of_a_rejection(plane):
     await plane.run(*release(2))
     await plane.run(action=Deployment.ROLLBACK)
     assert [1, 1] == plane.versions()
+
+
+async def test_cancellation_holds_a_task_that_has_waited_since_an_equal_spec(plane):
+    plane.slow.add(("migrate", 1))
+    first = await plane.begin(*release(1))
+    await plane.apply(release(2)[1], client("bob"))
+    assert Deployment.FAILED == (await plane.finish(first)).state
+    await plane.cancel(await plane.begin(*release(1)))
+    plane.slow.clear()
+    await plane.wait(10)
+    assert {("migrate", 1)} == plane.started
