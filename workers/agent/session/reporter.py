@@ -2,8 +2,6 @@
 
 Only one request is in flight at a time, and changes made meanwhile go into the next. Batches thus
 grow under load without adding latency when idle. Each new session receives all statuses again.
-
-Most tasks pass through PREPARING and STARTING at once, so these are reported only if they last.
 """
 
 import asyncio
@@ -13,7 +11,6 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import conditions
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
 from swarmd.concurrency import wait_event
@@ -34,9 +31,8 @@ Update = api.UpdateTaskStatusRequest.TaskStatusUpdate
 Send = Callable[[Sequence[Update]], Awaitable[None]]
 
 MAX_BATCH_SIZE: Final = 1024
-PASSING_SECONDS: Final = 0.5
+_PASSING_SECONDS: Final = 0.5
 _TIMER_SECONDS: Final = 0.05  # States that are due this close together share a request.
-_PASSING: Final = (api.TaskState.ACCEPTED, api.TaskState.PREPARING, api.TaskState.STARTING)
 _MIN_RETRY_SECONDS: Final = 0.1
 _MAX_RETRY_SECONDS: Final = 8.0
 # These errors mean that the session is invalid, so retrying within it is pointless.
@@ -58,15 +54,18 @@ class Reporter:
         self._wake = asyncio.Event()
         self._batch_size = MAX_BATCH_SIZE
 
-    def update(self, task_id: str, status: api.TaskStatus) -> None:
-        """Queue a status, unless it is unchanged or has an earlier state than the current one."""
+    def update(self, task_id: str, status: api.TaskStatus, *, is_passing: bool = False) -> None:
+        """Queue a status, unless it is unchanged or has an earlier state than the current one.
+
+        A status that `is_passing` is sent only if no other replaces it soon.
+        """
         known = self._latest.get(task_id)
         if known is not None and (known.state > status.state or known == status):
             return
         self._latest[task_id] = status
         self._held.pop(task_id, None)
-        if status.state in _PASSING and not (status.err or conditions.stop_reason(status)):
-            self._held[task_id] = self._clock.monotonic() + PASSING_SECONDS
+        if is_passing:
+            self._held[task_id] = self._clock.monotonic() + _PASSING_SECONDS
         else:
             self._unsent[task_id] = None
         self._unacknowledged.add(task_id)

@@ -236,7 +236,7 @@ class TaskManager:
 
     def _publish(self) -> None:
         if not self.state.is_unassigned:
-            self._statuses.record(self.task.id, self.status)
+            self._statuses.record(self.task, self.status)
         self._on_status(self)
 
     def _is_current(self, step: Step) -> bool:

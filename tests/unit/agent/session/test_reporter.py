@@ -161,8 +161,8 @@ async def test_invalid_session_stops_the_reporter(reporter, dispatcher) -> None:
 
 async def test_passing_state_is_reported_only_if_it_lasts(reporter, dispatcher, session, clock):
     await asyncio.sleep(0)  # A new session sends everything at once.
-    reporter.update("quick", status(State.PREPARING))
-    reporter.update("slow", status(State.STARTING))
+    reporter.update("quick", status(State.PREPARING), is_passing=True)
+    reporter.update("slow", status(State.STARTING), is_passing=True)
     reporter.update("blocked", api.TaskStatus(state=State.PREPARING, err="no image"))
     await clock.wait_sleepers()
     reporter.update("quick", status(State.RUNNING))

@@ -9,7 +9,7 @@ import pytest
 from swarmd import api
 from tests.fakes.clock import FakeClock
 from workers.agent.session.reporter import Reporter
-from workers.agent.tasks.statuses import Statuses
+from workers.agent.tasks.statuses import Statuses, is_passing
 
 
 class Disk:
@@ -47,12 +47,12 @@ async def test_status_is_saved_before_it_is_reported(disk) -> None:
     statuses = Statuses(disk, reporter)
     async with asyncio.TaskGroup() as group:
         running = [group.create_task(statuses.run()), group.create_task(reporter.run(send))]
-        statuses.record("a", api.TaskStatus(state=api.TaskState.PREPARING))
-        statuses.record("b", api.TaskStatus(state=api.TaskState.RUNNING))
+        statuses.record(api.Task(id="a"), api.TaskStatus(state=api.TaskState.PREPARING))
+        statuses.record(api.Task(id="b"), api.TaskStatus(state=api.TaskState.RUNNING))
         for _ in range(10):
             await asyncio.sleep(0)
         assert sent.empty()
-        statuses.record("a", api.TaskStatus(state=api.TaskState.RUNNING))
+        statuses.record(api.Task(id="a"), api.TaskStatus(state=api.TaskState.RUNNING))
         statuses.discard("b")
         disk.writable.set()
         assert ("a", api.TaskState.RUNNING) == await sent.get()
@@ -64,18 +64,33 @@ async def test_status_is_saved_before_it_is_reported(disk) -> None:
 async def test_status_recorded_during_a_write_waits_for_the_next_write(disk) -> None:
     reported = {}
 
-    def update(task_id: str, status: api.TaskStatus) -> None:
+    def update(task_id: str, status: api.TaskStatus, **_) -> None:
         assert status.state == disk.written.get(task_id)
         reported[task_id] = status.state
 
     statuses = Statuses(disk, SimpleNamespace(update=update))
-    statuses.record("a", api.TaskStatus(state=api.TaskState.RUNNING))
+    statuses.record(api.Task(id="a"), api.TaskStatus(state=api.TaskState.RUNNING))
     flushing = asyncio.create_task(statuses.flush())
     await disk.writing.wait()
-    statuses.record("a", api.TaskStatus(state=api.TaskState.COMPLETE))
-    statuses.record("b", api.TaskStatus(state=api.TaskState.RUNNING))
+    statuses.record(api.Task(id="a"), api.TaskStatus(state=api.TaskState.COMPLETE))
+    statuses.record(api.Task(id="b"), api.TaskStatus(state=api.TaskState.RUNNING))
     disk.writable.set()
     await flushing
     assert api.TaskState.COMPLETE == reported["a"]
     await statuses.flush()
     assert api.TaskState.RUNNING == reported["b"]
+
+
+@pytest.mark.parametrize(
+    ("container", "status", "expected"),
+    [
+        ({"image": "host"}, {"state": "STARTING"}, True),
+        ({"image": "nginx"}, {"state": "PREPARING"}, True),
+        ({"image": "nginx"}, {"state": "STARTING"}, False),
+        ({"image": "host", "healthcheck": {"test": ["CMD", "true"]}}, {"state": "STARTING"}, False),
+        ({"image": "host"}, {"state": "PREPARING", "err": "waits for a secret"}, False),
+        ({"image": "host"}, {"state": "READY"}, False),
+    ],
+)
+def test_only_states_that_hide_no_running_program_may_wait(container, status, expected):
+    assert expected == is_passing(api.Task(spec={"container": container}), api.TaskStatus(**status))

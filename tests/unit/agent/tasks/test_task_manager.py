@@ -35,8 +35,8 @@ class Statuses:
         self.writable.set()
         self._changed = asyncio.Event()
 
-    def record(self, task_id: str, status: api.TaskStatus) -> None:
-        self.recorded.setdefault(task_id, []).append(status)
+    def record(self, task: api.Task, status: api.TaskStatus) -> None:
+        self.recorded.setdefault(task.id, []).append(status)
         self._changed.set()
 
     async def wait_saved(self) -> None:
