@@ -18,7 +18,7 @@ from swarmd.api.jobs import calendars, runs
 from swarmd.api.lifecycle import breakers, node_loss
 from swarmd.api.networking import endpoints
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.api.releases import deployments, revisions
+from swarmd.api.releases import deployments
 from swarmd.api.task_labels import StartReason, TaskLabel
 from swarmd.store import WriteTx, by, takeover
 from workers.agent.calls import data as data_calls
@@ -533,8 +533,10 @@ def rollback_that_ignores_outcomes(patch):
 
 @deployment_error("retained", seed=0)
 def history_that_keeps_only_the_latest_revisions(patch):
-    patch.setattr(revisions, "RETAINED", 2)
-    patch.setattr(stack_history, "drop_oldest", lambda history: history.revisions.pop(0))
+    def trim(_tx, history):
+        del history.revisions[:-2]
+
+    patch.setattr(stack_history, "trim", trim)
 
 
 @deployment_error("final", seed=2)

@@ -19,6 +19,7 @@ from swarmd.errors import InvalidArgumentError
 
 MAX_VALUE_CHARS: Final = 4096
 _MAX_QUOTED_CHARS: Final = 200
+_MAX_REVISIONS: Final = 50
 
 
 class AlertFormat(StrEnum):
@@ -146,6 +147,13 @@ class ClusterSettings:
         "Whether nodes remove the images that they pulled once no container or revision uses them",
         default="enabled",
         if_invalid=False,
+    )
+    revision_history_limit: int = _setting(
+        option_types.integer(2, _MAX_REVISIONS),
+        "Number of revisions to keep of each service and stack, with their artifacts and images",
+        default="10",
+        if_invalid=_MAX_REVISIONS,
+        feature="setting.revision-history-limit",
     )
     mass_failure_threshold: int = _setting(
         OptionType("PERCENT", _parse_percent),

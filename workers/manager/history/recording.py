@@ -177,6 +177,7 @@ def _remember_state(tx: ReadTx, stack: StackHistory, service: api.Service) -> No
 
 def store_stack(tx: WriteTx, stack: StackHistory) -> None:
     """Store a stack's history, and delete the service revisions that it no longer retains."""
+    stack_history.trim(tx, stack)
     while stack.ByteSize() > _MAX_STACK_BYTES and stack.revisions:
         if not stack_history.drop_oldest(stack):
             del stack.revisions[0]

@@ -9,9 +9,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.protos.revisions_pb2 import Revision, StackRevision
-from swarmd.api.releases import revisions
 from swarmd.api.replicas import releases
 from swarmd.store import ReadTx, WriteTx, by
+from workers.manager import cluster_settings
 from workers.manager.history import records, service_history, stack_history
 
 
@@ -27,10 +27,11 @@ def retained_specs(tx: ReadTx) -> Iterator[api.ServiceSpec]:
 
 def select(tx: ReadTx, history: Sequence[Revision]) -> list[Revision]:
     """Return the revisions that an existing service retains for itself, oldest first."""
-    if len(history) <= revisions.RETAINED:
+    limit = cluster_settings.read(tx).revision_history_limit
+    if len(history) <= limit:
         return list(history)
     newest_first = history[::-1]
-    kept = {revision.number for revision in newest_first[: revisions.RETAINED]}
+    kept = {revision.number for revision in newest_first[:limit]}
     kept.add(next((item.number for item in newest_first[1:] if not item.failed), 0))
     current = tx.tasks.find(by.service(history[-1].service_id))
     # One task of each spec version is enough.

@@ -13,8 +13,8 @@ from typing import Final
 from swarmd import api
 from swarmd.api import labels, times
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory, StackRevision
-from swarmd.api.releases import revisions
 from swarmd.store import ReadTx
+from workers.manager import cluster_settings
 from workers.manager.history import service_history
 
 MAX_GAP_SECONDS: Final = 60.0
@@ -58,6 +58,7 @@ def read(tx: ReadTx, name: str, *, ignored_id: str = "") -> StackHistory:
     for service, revision in added:
         member = StackRevision.Member(service_id=service.id, revision=revision.number)
         add_change(history, service.spec.annotations.name, member, "added", revision.note)
+    trim(tx, history)
     return history
 
 
@@ -81,7 +82,6 @@ def add_change(
         last.members[service_name].CopyFrom(member)
     elif service_name in last.members:
         del last.members[service_name]
-    _trim(history)
 
 
 def add_recovery(history: StackHistory, note: RevisionNote) -> None:
@@ -89,11 +89,12 @@ def add_recovery(history: StackHistory, note: RevisionNote) -> None:
     last = history.revisions[-1]
     changes = dict.fromkeys(last.changes, f"as in revision {last.number}")
     history.revisions.add(number=last.number + 1, members=last.members, note=note, changes=changes)
-    _trim(history)
 
 
-def _trim(history: StackHistory) -> None:
-    while len(history.revisions) > revisions.RETAINED and drop_oldest(history):
+def trim(tx: ReadTx, history: StackHistory) -> None:
+    """Delete the revisions beyond the cluster's limit."""
+    limit = cluster_settings.read(tx).revision_history_limit
+    while len(history.revisions) > limit and drop_oldest(history):
         pass
 
 

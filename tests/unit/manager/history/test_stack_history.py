@@ -12,6 +12,7 @@ from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmEr
 from tests.support import builders
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.history.releases import client, spec, version_of
+from workers.manager import cluster_settings
 from workers.manager.history import retention, stack_history
 
 member = partial(spec, stack="shop")
@@ -184,3 +185,14 @@ async def test_preview_reports_outdated_tasks_and_changes_nothing(plane):
     with pytest.raises(InvalidArgumentError, match="service web: service mode change"):
         await plane.api.GetPreview(request, client())
     assert version == plane.store.version
+
+
+@pytest.mark.parametrize("limit", [3, 12])
+async def test_setting_limits_the_revisions_of_stacks_and_services(plane, limit):
+    values = {"revision_history_limit": str(limit)}
+    await plane.store.update(lambda tx: cluster_settings.write(tx, values))
+    for version in range(limit + 2):
+        await plane.apply(spec(version=version, stack="shop"))
+        await plane.wait(15)
+    tx = plane.store.view()
+    assert [limit, limit] == [len(tx.revisions), len(tx.stack_histories.find()[0].revisions)]
