@@ -6,19 +6,22 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.errors import FailedPreconditionError, SwarmError
+from swarmd.system.disk_space import RESERVED_BYTES
 
 CHUNK_BYTES: Final = 256 << 10
 MAX_BYTES: Final = 2 << 30
 MAX_UNPACKED_BYTES: Final = 8 << 30
 MAX_ENTRIES: Final = 250_000
-RESERVED_BYTES: Final = 64 << 20
-"""The disk space that is left for the store, logs and running tasks."""
 STALL_SECONDS: Final = 30.0
 _MIB: Final = 1 << 20
 
 
 class ArtifactError(FailedPreconditionError):
     """An artifact cannot be transferred or unpacked."""
+
+
+class NoSpaceError(ArtifactError):
+    """The disk is too full for an artifact or an image."""
 
 
 def _format_size(size: int) -> str:
@@ -38,10 +41,10 @@ def check_size(size: int) -> None:
 
 
 def check_space(directory: Path, size: int) -> None:
-    """Raise ArtifactError unless `size` more bytes leave the reserved space free."""
+    """Raise NoSpaceError unless `size` more bytes leave the reserved space free."""
     free = shutil.disk_usage(directory).free
     if free < size + RESERVED_BYTES:
-        raise ArtifactError(
+        raise NoSpaceError(
             f"no space left on the disk of {directory}: {_format_size(free)} is free, but"
             f" {_format_size(size)} is needed and {_format_size(RESERVED_BYTES)} must stay free"
         )
@@ -50,5 +53,5 @@ def check_space(directory: Path, size: int) -> None:
 def disk_error(error: OSError, directory: Path) -> SwarmError:
     """Describe a failure to write to the directory."""
     if error.errno == errno.ENOSPC:
-        return ArtifactError(f"no space left on the disk of {directory}")
+        return NoSpaceError(f"no space left on the disk of {directory}")
     return ArtifactError(f"cannot write to {directory}: {error.strerror or error}")

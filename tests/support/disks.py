@@ -1,4 +1,4 @@
-"""Small tmpfs mounts for disk-full tests.
+"""Small file systems for disk-full tests.
 
 with tmpfs_mounts() as mount:
     disk = mount("size=100m")
@@ -34,6 +34,20 @@ def tmpfs_mounts() -> Iterator[Callable[[str], Path]]:
             return mount_point
 
         yield tmpfs
+
+
+@contextlib.contextmanager
+def loop_disk(directory: Path, size: int) -> Iterator[Path]:
+    """Mount a new ext4 file system in the directory. Unlike a tmpfs, it does not use memory."""
+    image, mount_point = directory / "disk.img", directory / "disk"
+    mount_point.mkdir()
+    subprocess.run(["mkfs.ext4", "-q", image, f"{size >> 10}k"], check=True)
+    if subprocess.run(["mount", "-o", "loop", image, mount_point], check=False).returncode:
+        pytest.skip("a loop device cannot be mounted here")
+    try:
+        yield mount_point
+    finally:
+        subprocess.run(["umount", "--lazy", mount_point], check=True)
 
 
 def says_full(text: str) -> bool:

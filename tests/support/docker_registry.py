@@ -5,6 +5,7 @@ Run it in a Docker Engine's network namespace:
 python docker_registry.py <port> [<user>:<password>]       prints a line once it is listening
 python docker_registry.py <port> hangs                     accepts connections but never responds
 python docker_registry.py <port> unique                    serves an image that no other port has
+python docker_registry.py <port> large                     the same, with 10 MiB of its own
 """
 
 import base64
@@ -23,10 +24,14 @@ _CONFIG: Final = "application/vnd.docker.container.image.v1+json"
 _LAYER: Final = "application/vnd.docker.image.rootfs.diff.tar.gzip"
 
 
-def _build_layer() -> bytes:
+def _build_layer(padding: bytes) -> bytes:
     data = io.BytesIO()
     with tarfile.open(fileobj=data, mode="w") as tar:
         tar.add("/bin/busybox", "bin/busybox")
+        if padding:
+            entry = tarfile.TarInfo("padding")
+            entry.size = len(padding)
+            tar.addfile(entry, io.BytesIO(padding))
         for name in ("sh", "echo", "true"):
             link = tarfile.TarInfo(f"bin/{name}")
             link.type, link.linkname = tarfile.SYMTYPE, "busybox"
@@ -42,9 +47,11 @@ def _descriptor(data: bytes, media_type: str) -> dict[str, object]:
     return {"mediaType": media_type, "size": len(data), "digest": _digest(data)}
 
 
-def build_image(message: str = "from the registry") -> tuple[bytes, dict[str, bytes]]:
+def build_image(
+    message: str = "from the registry", padding: bytes = b""
+) -> tuple[bytes, dict[str, bytes]]:
     """Return the image's manifest and its blobs, keyed by digest."""
-    layer = _build_layer()
+    layer = _build_layer(padding)
     config = json.dumps(
         {
             "architecture": "amd64",
@@ -116,6 +123,8 @@ def main() -> None:
     Registry.hangs = args == ["hangs"]
     if args == ["unique"]:
         Registry.manifest, Registry.blobs = build_image(port)
+    elif args == ["large"]:
+        Registry.manifest, Registry.blobs = build_image(port, port.encode().ljust(10 << 20))
     elif args and not Registry.hangs:
         Registry.authorization = f"Basic {base64.b64encode(args[0].encode()).decode()}"
     server = http.server.ThreadingHTTPServer(("127.0.0.1", int(port)), Registry)

@@ -14,6 +14,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.lifecycle import reloads
+from swarmd.api.releases import artifacts
 from swarmd.api.runtime import exec_requests, replica_data
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock, SystemClock
@@ -180,6 +181,7 @@ async def run_agent(
         calls = CallServer(
             {
                 replica_data.OPERATION: data_calls,
+                artifacts.MAKE_ROOM: runtime.make_room,
                 "signal": partial(signal_tasks, tasks),
                 reloads.OPERATION: partial(reload_tasks, tasks),
                 exec_requests.OPERATION: ExecHandler(

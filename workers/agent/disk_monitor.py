@@ -1,8 +1,7 @@
 """Report file systems that are nearly full or accept no writes, even if the node is idle."""
 
 import asyncio
-import os
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
@@ -12,26 +11,17 @@ from swarmd.clock import Clock
 from swarmd.concurrency import sleep_aligned
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
+from swarmd.system.disk_space import DiskSpace
 from swarmd.system.disks import write_error
 from workers.agent.problems import Problems
 
 CHECK_SECONDS: Final = 10.0
 _LOW_CHECK_SECONDS: Final = 2.0
-_LOW_FRACTION: Final = 0.1
-_LOW_BYTES: Final = 10 << 30
-_LOW_INODES: Final = 100_000
-_RECOVERY_FACTOR: Final = 1.25
 _SOURCE: Final = "disk monitor"
 
 
-def is_low(free: int, total: int, limit: int, *, was_low: bool) -> bool:
-    """Return whether less than a tenth, and less than `limit`, is free. Recovery needs a margin."""
-    threshold = min(total * _LOW_FRACTION, limit)
-    return free < threshold * (_RECOVERY_FACTOR if was_low else 1)
-
-
 class DiskMonitor:
-    """A periodic check of the file systems of the state, apps and Docker directories."""
+    """A periodic check of the file systems of the state, runtime, apps and Docker directories."""
 
     def __init__(
         self,
@@ -41,19 +31,27 @@ class DiskMonitor:
         docker_directories: Callable[[], list[Path]] = list,
     ) -> None:
         # Each of these may be a mount point.
-        self._state = (state_dir.root, state_dir.tasks, state_dir.store.parent, state_dir.etcd)
+        self._state = (
+            state_dir.root,
+            state_dir.tasks,
+            state_dir.store.parent,
+            state_dir.etcd,
+            state_dir.volatile.root,
+        )
         self._apps = ArtifactDirs(state_dir).root
         self._docker_directories = docker_directories
         self._problems = problems
         self._clock = clock
         self._low: list[tuple[Path, str]] = []
 
-    async def run(self) -> None:
+    async def run(self, observe: Callable[[Path, DiskSpace], None]) -> None:
         """Check until cancelled, in a thread of its own because a stalled disk blocks it."""
         pool = ThreadPoolExecutor(1, thread_name_prefix="disk-monitor")
         try:
             while True:
-                error = await asyncio.get_running_loop().run_in_executor(pool, self._check)
+                spaces, error = await asyncio.get_running_loop().run_in_executor(pool, self._check)
+                for path, space in spaces.items():
+                    observe(path, space)
                 warnings = (
                     f"the file system of {path} is low on {what}" for path, what in self._low
                 )
@@ -65,37 +63,19 @@ class DiskMonitor:
         finally:
             pool.shutdown(wait=False)
 
-    def _check(self) -> str:
-        """Update the list of shortages, and return an error if the state cannot be written."""
+    def _check(self) -> tuple[dict[Path, DiskSpace], str]:
+        """Update the shortages. Return the measurements, and why the state cannot be written."""
         low, suspects = [], []
-        for path, usage in _file_systems((*self._state, self._apps, *self._docker_directories())):
-            shortages = self._shortages(path, usage)
+        spaces = DiskSpace.of_each(*self._state, self._apps, *self._docker_directories())
+        for path, space in spaces.items():
+            shortages = [
+                (path, name)
+                for name in space.lacks(space.threshold(was_low=True))
+                if (path, name) in self._low or name in space.lacks(space.threshold())
+            ]
             low += shortages
             # Only a write shows whether root can still use reserved blocks.
-            if path in self._state and (shortages or usage.f_flag & os.ST_RDONLY):
+            if path in self._state and (shortages or space.is_read_only):
                 suspects.append(path)
         self._low = low
-        return write_error(suspects)
-
-    def _shortages(self, path: Path, usage: os.statvfs_result) -> list[tuple[Path, str]]:
-        resources = {
-            "space": (usage.f_bavail * usage.f_frsize, usage.f_blocks * usage.f_frsize, _LOW_BYTES),
-            "inodes": (usage.f_favail, usage.f_files, _LOW_INODES),
-        }
-        return [
-            (path, name)
-            for name, amounts in resources.items()
-            if is_low(*amounts, was_low=(path, name) in self._low)
-        ]
-
-
-def _file_systems(paths: Sequence[Path]) -> Iterable[tuple[Path, os.statvfs_result]]:
-    """Return the first of the paths on each file system, with its usage."""
-    by_device: dict[int, tuple[Path, os.statvfs_result]] = {}
-    for path in paths:
-        try:
-            if (device := path.stat().st_dev) not in by_device:
-                by_device[device] = path, os.statvfs(path)
-        except OSError:
-            continue  # Some of the directories are created on first use.
-    return by_device.values()
+        return spaces, write_error(suspects)

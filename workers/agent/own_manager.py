@@ -1,4 +1,4 @@
-"""Fetch secrets and configs from this node's manager while it waits for a quorum."""
+"""The agent's calls to the manager on its own node."""
 
 from pathlib import Path
 from random import Random
@@ -6,6 +6,8 @@ from typing import Any, Final
 
 from grpc import aio
 
+from swarmd.api.protos.artifacts_pb2 import SpaceRequest
+from swarmd.api.protos.artifacts_pb2_grpc import ArtifactsStub
 from swarmd.api.protos.local_store_pb2 import GetOwnPayloadsRequest
 from swarmd.api.protos.local_store_pb2_grpc import LocalStoreStub
 from swarmd.backoff import Backoff
@@ -13,6 +15,8 @@ from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import dial_control
+from swarmd.rpc.errors import from_rpc_error
+from workers.agent.reclaimer import Shortage
 from workers.agent.tasks.task_set import TaskSet
 
 log = get_logger(__name__)
@@ -36,3 +40,13 @@ async def fetch_payloads(control: Path, task_set: TaskSet, clock: Clock, rng: Ra
             task_set.add_payloads(response.secrets, response.configs)
         await clock.sleep(backoff.next())
     task_set.restarts.expects_payloads = False
+
+
+async def free_uploads(control: Path, shortage: Shortage) -> None:
+    """Have the manager delete old uploads, or raise SwarmError."""
+    try:
+        async with await dial_control(control) as channel:
+            stub: Any = ArtifactsStub(channel)
+            await stub.FreeUploads(SpaceRequest(bytes=shortage.needed.bytes), timeout=_CALL_SECONDS)
+    except aio.AioRpcError as error:
+        raise from_rpc_error(error) from error

@@ -5,11 +5,13 @@ import contextlib
 import os
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from random import Random
 
 from grpc import aio
 
 from swarmd import api
+from swarmd.api.protos.artifacts_pb2 import SpaceRequest
 from swarmd.api.scheduling import pairs
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock
@@ -25,9 +27,11 @@ from swarmd.ipc.messages import (
     TasksStopped,
 )
 from swarmd.ipc.parent_link import ParentLink
+from swarmd.rpc.node_calls import NodeStream, decode
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
+from swarmd.system.disk_space import Room
 from workers.agent import own_manager
 from workers.agent.agent import Agent
 from workers.agent.artifacts.cache import ArtifactCache
@@ -49,6 +53,7 @@ from workers.agent.networks.routing import Routing
 from workers.agent.node_shutdown import shut_down
 from workers.agent.probes import Prober
 from workers.agent.problems import Problems
+from workers.agent.reclaimer import Reclaimer, Source
 from workers.agent.remotes import Remotes
 from workers.agent.session import description
 from workers.agent.session.reporter import Reporter
@@ -110,7 +115,10 @@ class Runtime:
         self._stop_requested = asyncio.Event()
         self._volumes = VolumeSet(Drivers(config.csi_plugin), state_dir.volumes, clock, rng)
         self._managers = Managers(dial, remotes, clock)
-        self._artifacts = ArtifactCache(ArtifactDirs(state_dir), self._managers, clock)
+        self._reclaimer = Reclaimer(clock)
+        self._artifacts = ArtifactCache(
+            ArtifactDirs(state_dir), self._managers, self._reclaimer, clock
+        )
         self.data = DataReporter(self._artifacts.dirs, clock)
         self.discovery = Discovery(clock, rng, remotes.address_of)
         self.routing = Routing(node_id, self.discovery, state_dir, host.network, clock)
@@ -189,6 +197,7 @@ class Runtime:
         await self._engines.configure(api.Node(id=self._node_id, description=host))
         tasks, networks, clock = self.tasks, self._networks, self._clock
         links = CurrentLinks(self._artifacts.dirs, tasks.managers, clock)
+        self._reclaimer.sources = self._space_sources(links)
         status = StatusReporter(
             self._link,
             agent,
@@ -214,16 +223,36 @@ class Runtime:
                 group.create_task(self.sites.run())
                 group.create_task(self.log_archive.run(tasks.assigned))
                 group.create_task(self._artifacts.run(tasks.live, links))
-                group.create_task(self._engines.clean_images(self._managers.unused_images))
+                group.create_task(
+                    self._engines.clean_images(self._managers.unused_images, self._reclaimer)
+                )
                 group.create_task(links.run(tasks.changes()))
                 group.create_task(self._stop_tasks_on_request(agent))
                 group.create_task(status.run(clock))
-                group.create_task(self._disk_monitor.run())
+                group.create_task(self._disk_monitor.run(self._reclaimer.observe))
+                group.create_task(self._reclaimer.run())
                 group.create_task(self._report_dns_demand())
                 if self._shares_store:
                     control = self._link.config.listen_control_api
                     group.create_task(own_manager.fetch_payloads(control, tasks, clock, self._rng))
                 yield group, status
+
+    def _space_sources(self, links: CurrentLinks) -> list[Source]:
+        """Return what a short disk loses. Uploads are last, because nothing can recreate them."""
+        dirs, control = self._artifacts.dirs, self._link.config.listen_control_api
+        return [
+            Source(lambda: [dirs.releases], partial(self._artifacts.free, self.tasks.live, links)),
+            *(
+                Source(store.image_directories, partial(store.free_images, self._managers))
+                for store in self._engines.image_stores
+            ),
+            Source(lambda: [dirs.uploads], partial(own_manager.free_uploads, control)),
+        ]
+
+    async def make_room(self, message: bytes, _stream: NodeStream) -> None:
+        """Free space for an upload to this node's manager."""
+        needed = Room(decode(SpaceRequest, message).bytes)
+        await self._reclaimer.make_room(self._artifacts.dirs.uploads, needed)
 
     async def _stop_tasks_on_request(self, agent: Agent) -> None:
         await self._stop_requested.wait()

@@ -23,6 +23,7 @@ from workers.manager.access.supplies import Supplies
 from workers.manager.access.user_sockets import UserSockets
 from workers.manager.addresses import listens_everywhere
 from workers.manager.alone_marker import AloneMarker
+from workers.manager.artifacts.space import UploadSpace
 from workers.manager.artifacts.uploads import Uploads
 from workers.manager.ca.renewal import CertificateRenewer
 from workers.manager.ca.revocation import Revocation, current_role
@@ -71,7 +72,14 @@ class Manager:
         state_dir = StateDir(self._config.state_dir)
         address, port = self._mode.address, self._ports.remote_port
         is_wildcard = listens_everywhere(self._config)
-        uploads = Uploads(ArtifactDirs(state_dir).uploads, self._store, self._clock)
+        space = UploadSpace(
+            ArtifactDirs(state_dir).uploads,
+            self._store,
+            self._clock,
+            node_id=self._identity.node_id,
+            control=self._config.listen_control_api,
+        )
+        uploads = Uploads(space, self._store, self._clock)
         await asyncio.to_thread(uploads.delete_partial)
         supplies = Supplies(self._store, self._mode.leader)
         servicers = Servicers(
@@ -152,6 +160,7 @@ class Manager:
             servicers.dispatcher.probes,
             servicers.discovery,
             uploads,
+            space,
             servicers.artifacts.copier,
             *page_components,
         )

@@ -65,6 +65,11 @@ class ArtifactsStub:
                 request_serializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListUploadsRequest.SerializeToString,
                 response_deserializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListUploadsResponse.FromString,
                 _registered_method=True)
+        self.FreeUploads = channel.unary_unary(
+                '/swarmd.v1.Artifacts/FreeUploads',
+                request_serializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.SpaceRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.FreeUploadsResponse.FromString,
+                _registered_method=True)
         self.Resolve = channel.unary_stream(
                 '/swarmd.v1.Artifacts/Resolve',
                 request_serializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ResolveArtifactRequest.SerializeToString,
@@ -117,6 +122,13 @@ class ArtifactsServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FreeUploads(self, request, context):
+        """Deletes old uploads from this manager's disk, if that makes enough room. Since 0.6.0.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Resolve(self, request, context):
         """Computes the digest of a URL's content. Clients cannot, because they cannot read secrets.
         """
@@ -156,6 +168,11 @@ def add_ArtifactsServicer_to_server(servicer, server):
                     servicer.ListUploads,
                     request_deserializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListUploadsRequest.FromString,
                     response_serializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListUploadsResponse.SerializeToString,
+            ),
+            'FreeUploads': grpc.unary_unary_rpc_method_handler(
+                    servicer.FreeUploads,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.SpaceRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.FreeUploadsResponse.SerializeToString,
             ),
             'Resolve': grpc.unary_stream_rpc_method_handler(
                     servicer.Resolve,
@@ -337,6 +354,33 @@ class Artifacts:
             _registered_method=True)
 
     @staticmethod
+    def FreeUploads(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/swarmd.v1.Artifacts/FreeUploads',
+            swarmd_dot_api_dot_protos_dot_artifacts__pb2.SpaceRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_artifacts__pb2.FreeUploadsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
     def Resolve(request,
             target,
             options=(),
@@ -378,6 +422,11 @@ class ArtifactRetentionStub:
                 request_serializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListRetainedRequest.SerializeToString,
                 response_deserializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListRetainedResponse.FromString,
                 _registered_method=True)
+        self.DiscardUpload = channel.unary_unary(
+                '/swarmd.v1.ArtifactRetention/DiscardUpload',
+                request_serializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.DiscardUploadRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.DiscardUploadResponse.FromString,
+                _registered_method=True)
 
 
 class ArtifactRetentionServicer:
@@ -390,6 +439,13 @@ class ArtifactRetentionServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def DiscardUpload(self, request, context):
+        """Marks an upload as deleted in the history, unless it must be kept. Since 0.6.0.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ArtifactRetentionServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -397,6 +453,11 @@ def add_ArtifactRetentionServicer_to_server(servicer, server):
                     servicer.ListRetained,
                     request_deserializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListRetainedRequest.FromString,
                     response_serializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListRetainedResponse.SerializeToString,
+            ),
+            'DiscardUpload': grpc.unary_unary_rpc_method_handler(
+                    servicer.DiscardUpload,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.DiscardUploadRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_artifacts__pb2.DiscardUploadResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -426,6 +487,33 @@ class ArtifactRetention:
             '/swarmd.v1.ArtifactRetention/ListRetained',
             swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListRetainedRequest.SerializeToString,
             swarmd_dot_api_dot_protos_dot_artifacts__pb2.ListRetainedResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DiscardUpload(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/swarmd.v1.ArtifactRetention/DiscardUpload',
+            swarmd_dot_api_dot_protos_dot_artifacts__pb2.DiscardUploadRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_artifacts__pb2.DiscardUploadResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -44,6 +44,8 @@ class ArtifactsStub:
     """Reports the state of uploads on this manager."""
     ListUploads: _grpc.UnaryUnaryMultiCallable[_artifacts_pb2.ListUploadsRequest, _artifacts_pb2.ListUploadsResponse]
     """Lists the uploads that the cluster needs, and asks every manager for its copies."""
+    FreeUploads: _grpc.UnaryUnaryMultiCallable[_artifacts_pb2.SpaceRequest, _artifacts_pb2.FreeUploadsResponse]
+    """Deletes old uploads from this manager's disk, if that makes enough room. Since 0.6.0."""
     Resolve: _grpc.UnaryStreamMultiCallable[_artifacts_pb2.ResolveArtifactRequest, _artifacts_pb2.ResolveArtifactResponse]
     """Computes the digest of a URL's content. Clients cannot, because they cannot read secrets."""
 
@@ -63,6 +65,8 @@ class ArtifactsAsyncStub(ArtifactsStub):
     """Reports the state of uploads on this manager."""
     ListUploads: _aio.UnaryUnaryMultiCallable[_artifacts_pb2.ListUploadsRequest, _artifacts_pb2.ListUploadsResponse]  # type: ignore[assignment]
     """Lists the uploads that the cluster needs, and asks every manager for its copies."""
+    FreeUploads: _aio.UnaryUnaryMultiCallable[_artifacts_pb2.SpaceRequest, _artifacts_pb2.FreeUploadsResponse]  # type: ignore[assignment]
+    """Deletes old uploads from this manager's disk, if that makes enough room. Since 0.6.0."""
     Resolve: _aio.UnaryStreamMultiCallable[_artifacts_pb2.ResolveArtifactRequest, _artifacts_pb2.ResolveArtifactResponse]  # type: ignore[assignment]
     """Computes the digest of a URL's content. Clients cannot, because they cannot read secrets."""
 
@@ -117,6 +121,14 @@ class ArtifactsServicer(metaclass=_abc_1.ABCMeta):
         """Lists the uploads that the cluster needs, and asks every manager for its copies."""
 
     @_abc_1.abstractmethod
+    def FreeUploads(
+        self,
+        request: _artifacts_pb2.SpaceRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_artifacts_pb2.FreeUploadsResponse, _abc.Awaitable[_artifacts_pb2.FreeUploadsResponse]]:
+        """Deletes old uploads from this manager's disk, if that makes enough room. Since 0.6.0."""
+
+    @_abc_1.abstractmethod
     def Resolve(
         self,
         request: _artifacts_pb2.ResolveArtifactRequest,
@@ -133,12 +145,16 @@ class ArtifactRetentionStub:
     def __new__(cls, channel: _aio.Channel) -> ArtifactRetentionAsyncStub: ...
     ListRetained: _grpc.UnaryUnaryMultiCallable[_artifacts_pb2.ListRetainedRequest, _artifacts_pb2.ListRetainedResponse]
     """Returns those of a node's cache entries that a retained revision of a service needs."""
+    DiscardUpload: _grpc.UnaryUnaryMultiCallable[_artifacts_pb2.DiscardUploadRequest, _artifacts_pb2.DiscardUploadResponse]
+    """Marks an upload as deleted in the history, unless it must be kept. Since 0.6.0."""
 
 @_typing.type_check_only
 class ArtifactRetentionAsyncStub(ArtifactRetentionStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     ListRetained: _aio.UnaryUnaryMultiCallable[_artifacts_pb2.ListRetainedRequest, _artifacts_pb2.ListRetainedResponse]  # type: ignore[assignment]
     """Returns those of a node's cache entries that a retained revision of a service needs."""
+    DiscardUpload: _aio.UnaryUnaryMultiCallable[_artifacts_pb2.DiscardUploadRequest, _artifacts_pb2.DiscardUploadResponse]  # type: ignore[assignment]
+    """Marks an upload as deleted in the history, unless it must be kept. Since 0.6.0."""
 
 class ArtifactRetentionServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -148,5 +164,13 @@ class ArtifactRetentionServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_artifacts_pb2.ListRetainedResponse, _abc.Awaitable[_artifacts_pb2.ListRetainedResponse]]:
         """Returns those of a node's cache entries that a retained revision of a service needs."""
+
+    @_abc_1.abstractmethod
+    def DiscardUpload(
+        self,
+        request: _artifacts_pb2.DiscardUploadRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_artifacts_pb2.DiscardUploadResponse, _abc.Awaitable[_artifacts_pb2.DiscardUploadResponse]]:
+        """Marks an upload as deleted in the history, unless it must be kept. Since 0.6.0."""
 
 def add_ArtifactRetentionServicer_to_server(servicer: ArtifactRetentionServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

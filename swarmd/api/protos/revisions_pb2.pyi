@@ -98,12 +98,17 @@ class Revision(_message.Message):
     SPEC_VERSION_FIELD_NUMBER: _builtins.int
     CHANGES_FIELD_NUMBER: _builtins.int
     FAILED_FIELD_NUMBER: _builtins.int
+    UPLOAD_DELETED_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """SERVICE_ID-NUMBER"""
     service_id: _builtins.str
     number: _builtins.int
     failed: _builtins.bool
     """Set when the revision is replaced, if its update was paused or rolled back or its job failed."""
+    upload_deleted: _builtins.bool
+    """The upload was deleted to free disk space. Only the service's newest revision with that upload
+    counts. Since 0.6.0.
+    """
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property
@@ -128,10 +133,11 @@ class Revision(_message.Message):
         spec_version: _types_pb2.Version | None = ...,
         changes: _abc.Iterable[_builtins.str] | None = ...,
         failed: _builtins.bool = ...,
+        upload_deleted: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["meta", b"meta", "note", b"note", "spec", b"spec", "spec_version", b"spec_version"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "failed", b"failed", "id", b"id", "meta", b"meta", "note", b"note", "number", b"number", "service_id", b"service_id", "spec", b"spec", "spec_version", b"spec_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "failed", b"failed", "id", b"id", "meta", b"meta", "note", b"note", "number", b"number", "service_id", b"service_id", "spec", b"spec", "spec_version", b"spec_version", "upload_deleted", b"upload_deleted"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -14,6 +14,8 @@ from swarmd.errors import InvalidArgumentError
 
 SECRET_TARGET: Final = "swarmd.artifact-secret"  # noqa: S105 - a file name
 """The target of the secret reference that holds the download credentials. Tasks do not get it."""
+MAKE_ROOM: Final = "make-room"
+"""The node call with which a manager has its own agent free space for an upload."""
 PREFIX_CHARS: Final = 16
 """The number of characters of its digest that a release's name starts with."""
 

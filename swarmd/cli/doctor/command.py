@@ -10,7 +10,7 @@ import click
 import psutil
 
 from swarmd.cli import preflight
-from swarmd.cli.doctor import host, network, rules, subnets
+from swarmd.cli.doctor import disk, host, network, rules, subnets
 from swarmd.cli.doctor.findings import Finding, Severity, error, skipped
 from swarmd.cli.join_settings import with_join_settings
 from swarmd.cli.last_options import last_options
@@ -30,7 +30,7 @@ _CHECKS: Final[dict[str, Callable[[NodeConfig], Iterable[Finding]]]] = {
     "rules": rules.check_rules,
     "firewall": network.check_firewall,
     "subnets": subnets.check_subnets,
-    "disk": host.check_disk,
+    "disk": disk.check_disk,
     "clock": host.check_clock,
     "tls": host.check_certificate,
     "boot": host.check_boot,

@@ -1,4 +1,4 @@
-"""Checks of the node's problems, and of the host's programs, cgroups, disk, clock and boot."""
+"""Checks of the node's problems, and of the host's programs, cgroups, clock and boot."""
 
 import contextlib
 import ctypes
@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-import humanize
 import psutil
 
 from swarmd.cli import supervisord as sv
@@ -30,9 +29,6 @@ from swarmd.system.libc import LIBC
 
 _NETWORK_PROGRAMS: Final = ("ip", "bridge", "nft", "unshare")
 _CONTROLLERS: Final = frozenset({"cpu", "memory", "pids"})
-_MIN_FREE_BYTES: Final = 64 << 20
-_LOW_FREE_BYTES: Final = 1 << 30
-_MIN_FREE_INODES: Final = 1000
 _TIME_ERROR: Final = 5  # adjtimex(2): the clock is not synchronized
 _TIMEX_BYTES: Final = 512  # larger than struct timex on any architecture
 
@@ -114,35 +110,6 @@ def check_sandbox(config: NodeConfig) -> Iterator[Finding]:
         return
     features = "--sandbox" if obstacle.allows_mounts else "a sandbox, protected paths or mounts"
     yield warning(f"host processes with {features} cannot run here: {obstacle.cause}", obstacle.fix)
-
-
-def check_disk(config: NodeConfig) -> Iterator[Finding]:
-    """Check that the state directory is writable, persistent and has free space."""
-    state_dir = config.state_dir.resolve()
-    directory = next(path for path in (state_dir, *state_dir.parents) if path.exists())
-    if not directory.is_dir() or not os.access(directory, os.W_OK):
-        yield error(
-            f"{directory} is not a writable directory",
-            "run swarmd as the directory's owner, or choose another --state-dir",
-        )
-        return
-    usage = os.statvfs(directory)
-    free = usage.f_bavail * usage.f_frsize
-    message = f"{humanize.naturalsize(free, binary=True)} free in {directory}"
-    fix = "delete files on this file system, or move the state directory to a larger one"
-    if usage.f_files and usage.f_favail < _MIN_FREE_INODES:
-        yield error(f"only {usage.f_favail} inodes free in {directory}", fix)
-    elif free < _LOW_FREE_BYTES:
-        yield (error if free < _MIN_FREE_BYTES else warning)(f"only {message}", fix)
-    else:
-        yield ok(message)
-    types = {Path(mount.mountpoint): mount.fstype for mount in psutil.disk_partitions(all=True)}
-    fstype = next((types[path] for path in (directory, *directory.parents) if path in types), "")
-    if fstype in ("tmpfs", "ramfs"):
-        yield warning(
-            f"{state_dir} is on {fstype}, so the node loses its state at the next reboot",
-            "choose a --state-dir on a disk",
-        )
 
 
 def check_clock(_config: NodeConfig) -> Iterator[Finding]:

@@ -10,7 +10,7 @@ import sys
 
 import pytest
 
-from swarmd.cli.doctor import host, network
+from swarmd.cli.doctor import disk, host, network
 from swarmd.config import NodeConfig
 from swarmd.state import peers_file
 from tests.support import disks, networks
@@ -115,9 +115,9 @@ def test_old_etcd_is_not_fixed_by_installing_its_package(tmp_path, monkeypatch):
 
 def test_small_volatile_disk_is_reported():
     with disks.tmpfs_mounts() as mount:
-        space, persistence = host.check_disk(NodeConfig(state_dir=mount("size=10m") / "state"))
+        space, persistence = disk.check_disk(NodeConfig(state_dir=mount("size=10m") / "state"))
     assert space.severity == "error"
-    assert "10.0 MiB free" in space.message
+    assert "only 10.0 MiB" in space.message
     assert "is on tmpfs" in persistence.message
 
 

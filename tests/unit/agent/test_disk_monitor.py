@@ -10,9 +10,10 @@ import pytest
 
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.state.state_dir import StateDir
+from swarmd.system.disk_space import DiskSpace, Room
 from tests.fakes.clock import FakeClock
 from tests.support.disks import fill, tmpfs_mounts
-from workers.agent.disk_monitor import CHECK_SECONDS, DiskMonitor, is_low
+from workers.agent.disk_monitor import CHECK_SECONDS, DiskMonitor
 from workers.agent.problems import Problems
 
 KIB, GIB = 1 << 10, 1 << 30
@@ -29,7 +30,7 @@ async def monitor(root: Path) -> AsyncIterator[Callable[[], Awaitable[dict[Probl
         await clock.wait_sleepers()
         return problems.current
 
-    running = asyncio.create_task(DiskMonitor(StateDir(root), problems, clock).run())
+    running = asyncio.create_task(DiskMonitor(StateDir(root), problems, clock).run(lambda *_: None))
     try:
         yield check
     finally:
@@ -46,7 +47,8 @@ async def monitor(root: Path) -> AsyncIterator[Callable[[], Awaitable[dict[Probl
     ],
 )
 def test_threshold_depends_on_the_size(free, total, expected):
-    assert expected == is_low(free, total, 10 * GIB, was_low=False)
+    space = DiskSpace(0, Room(free), Room(total))
+    assert expected == bool(space.lacks(space.threshold()))
 
 
 async def test_warning_precedes_the_error_and_clears_with_a_margin():
@@ -83,3 +85,17 @@ async def test_full_apps_directory_is_only_a_warning():
         async with monitor(root) as check:
             message = f"the file system of {root}-apps is low on space"
             assert {ProblemKind.DISK_SPACE: message} == await check()
+
+
+async def test_runtime_directory_without_inodes_degrades_the_node(monkeypatch):
+    with tmpfs_mounts() as mount:
+        root, run = mount("size=16m"), mount("size=16m,nr_inodes=100")
+        monkeypatch.setattr("swarmd.state.state_dir.lasting_parents", lambda: [run])
+        runtime = StateDir(root).make_volatile().root
+        for number in range(DiskSpace.of(run).free.inodes):
+            (run / str(number)).touch()
+        async with monitor(root) as check:
+            assert {
+                ProblemKind.STORAGE: f"cannot write to {runtime}: No space left on device",
+                ProblemKind.DISK_SPACE: f"the file system of {runtime} is low on inodes",
+            } == await check()

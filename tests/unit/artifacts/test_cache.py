@@ -20,6 +20,7 @@ from tests.support.artifact_server import artifact_server, pin
 from workers.agent.artifacts import installer
 from workers.agent.artifacts.cache import ArtifactCache, Request
 from workers.agent.artifacts.links import CurrentLinks
+from workers.agent.reclaimer import Reclaimer
 
 SCRIPT = b"#!/bin/sh\n"
 
@@ -45,7 +46,7 @@ def cache(tmp_path, leader):
     (tmp_path / "state").mkdir()
     dirs = ArtifactDirs(StateDir(tmp_path / "state"))
     dirs.make()
-    return ArtifactCache(dirs, leader, FakeClock())
+    return ArtifactCache(dirs, leader, Reclaimer(FakeClock()), FakeClock())
 
 
 @pytest.fixture

@@ -16,6 +16,7 @@ from tests.fakes.clock import FakeClock
 from tests.support import builders, store_helpers
 from workers.manager.artifacts.peers import Peers
 from workers.manager.artifacts.server import ArtifactsApi
+from workers.manager.artifacts.space import UploadSpace
 from workers.manager.artifacts.uploads import MIN_AGE_SECONDS, Uploads
 from workers.manager.condition.warnings import ClusterState, build_warnings
 
@@ -38,7 +39,8 @@ async def store():
 
 @pytest.fixture
 def uploads(tmp_path, store):
-    return Uploads(tmp_path / "uploads", store, CLOCK)
+    space = UploadSpace(tmp_path / "uploads", store, CLOCK, node_id="self", control=tmp_path / "s")
+    return Uploads(space, store, CLOCK)
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@
     releases/<name>.json     the record, written last: without it, the directory is incomplete
 
 A release is built at its final path, because a virtualenv cannot be moved. All names start with the
-digest, and one lock covers everything that belongs to a digest.
+digest. One lock covers a digest's archive and installations, and another covers each release.
 """
 
 import asyncio
@@ -16,6 +16,7 @@ import secrets
 import weakref
 from collections.abc import Awaitable, Callable, Hashable, Iterable
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -24,7 +25,7 @@ from swarmd.api.releases import artifacts
 from swarmd.api.releases.artifacts import PREFIX_CHARS, Release
 from swarmd.artifacts import limits
 from swarmd.artifacts.incoming import PARTIAL_SUFFIX
-from swarmd.artifacts.limits import ArtifactError
+from swarmd.artifacts.limits import ArtifactError, NoSpaceError
 from swarmd.clock import Clock
 from swarmd.concurrency import wait_event
 from swarmd.errors import SwarmError, UnavailableError
@@ -37,6 +38,7 @@ from swarmd.system.trees import remove_tree
 from workers.agent.artifacts import writable
 from workers.agent.artifacts.links import CurrentLinks
 from workers.agent.artifacts.managers import Managers
+from workers.agent.reclaimer import Reclaimer, Shortage
 from workers.common.reconcile import Failures
 
 log = get_logger(__name__)
@@ -76,13 +78,17 @@ class _Work:
 class ArtifactCache:
     """The artifacts on this node."""
 
-    def __init__(self, dirs: ArtifactDirs, managers: Managers, clock: Clock) -> None:
+    def __init__(
+        self, dirs: ArtifactDirs, managers: Managers, reclaimer: Reclaimer, clock: Clock
+    ) -> None:
         self.dirs = dirs
         self._managers = managers
+        self._reclaimer = reclaimer
         self._clock = clock
         self._work: weakref.WeakValueDictionary[str, _Work] = weakref.WeakValueDictionary()
-        self._copy_locks = weakref.WeakValueDictionary[str, asyncio.Lock]()
+        self._locks = weakref.WeakValueDictionary[str, asyncio.Lock]()
         self._sweep_requested = asyncio.Event()
+        self._deleting = asyncio.Lock()
 
     def directory(self, release: Release) -> Path:
         return self.dirs.releases / release.name
@@ -115,7 +121,7 @@ class ArtifactCache:
         work = self._work_for(release.name)
         attempt = (release.name, request.setup_limits)
         earlier_failure = work.failures.get(attempt)
-        async with work.lock:
+        async with work.lock, self._lock(release.name):
             if self.is_installed(release, request.owner[0]):
                 return
             if (failure := work.failures.get(attempt)) is not earlier_failure:
@@ -124,7 +130,6 @@ class ArtifactCache:
                 await self._install(request, work)
             except ArtifactError as error:
                 work.failures[attempt] = ArtifactError(str(error))  # without the traceback
-                await self._delete_release(release.name)
                 raise
             finally:
                 self.request_sweep()
@@ -153,34 +158,63 @@ class ArtifactCache:
         self, live_tasks: Callable[[], Iterable[api.Task]], links: CurrentLinks
     ) -> None:
         """Delete obsolete links, incomplete entries, and those no revision, task or link needs."""
-        paths = [*self.dirs.archives.glob("*"), *self.dirs.releases.glob("*")]
-        idle, copies = links.idle(), list(self.dirs.writable.glob("*"))
-        if not (paths or idle or copies):
+        names, idle, copies = self._entries(), links.idle(), list(self.dirs.writable.glob("*"))
+        if not (names or idle or copies):
             return
         self.dirs.check_owner()
-        names = {path.name.removesuffix(RECORD_SUFFIX): path for path in paths}
         retained, obsolete = await self._managers.retained(names, idle)
         await links.remove({service: idle[service] for service in obsolete & idle.keys()})
         await self._delete_copies(copies, live_tasks)
         for name, path in names.items():
-            work, is_archive = self._work_for(name), path.parent == self.dirs.archives
-            is_complete = is_archive or self.dirs.record(name).exists()
-            if work.lock.locked() or (name in retained and is_complete):
-                continue
-            async with work.lock:
+            is_complete = path.parent == self.dirs.archives or self.dirs.record(name).exists()
+            if not (name in retained and is_complete):
+                await self._delete(path, live_tasks, links)
+
+    async def free(
+        self, live_tasks: Callable[[], Iterable[api.Task]], links: CurrentLinks, shortage: Shortage
+    ) -> None:
+        """Sweep, and then delete retained entries while the shortage persists."""
+        await self.sweep(live_tasks, links)
+        names = self._entries()
+        for name in await self._managers.spare(names) if names else ():
+            if name in names and await shortage.persists():
+                await self._delete(names[name], live_tasks, links)
+
+    def _entries(self) -> dict[str, Path]:
+        paths = [*self.dirs.archives.glob("*"), *self.dirs.releases.glob("*")]
+        return {path.name.removesuffix(RECORD_SUFFIX): path for path in paths}
+
+    async def _delete(
+        self, path: Path, live_tasks: Callable[[], Iterable[api.Task]], links: CurrentLinks
+    ) -> None:
+        """Delete an entry unless it is being installed, or a task or link needs it."""
+        name, is_archive = path.name.removesuffix(RECORD_SUFFIX), path.parent == self.dirs.archives
+        work = self._work_for(name)
+        lock = work.lock if is_archive else self._lock(name)
+        async with self._deleting:  # `free` must not skip an entry that a sweep is deleting.
+            if lock.locked():
+                return
+            async with lock:
                 if name in _names_in_use(live_tasks()) | links.needed_releases():
-                    continue
+                    return
                 if is_archive:
                     await asyncio.to_thread(path.unlink, missing_ok=True)
                 else:
                     await self._delete_release(name)
-            log.info("deleted an unused artifact", extra=fields(name=name))
+        log.info("deleted an unused artifact", extra=fields(name=name))
 
     async def copy_writable(self, release: Release, task_id: str, owner: tuple[int, int]) -> None:
         """Give a task new copies of its writable directories, or raise ArtifactError."""
-        directory, top = self.dirs.writable / task_id, self.directory(release)
         self.request_sweep()  # The copies of the replica's last task may have filled the disk.
-        async with self._copy_lock(task_id):
+        await self._reclaimer.with_room(
+            [self.dirs.releases],
+            partial(self._copy_writable, release, task_id, owner),
+            partial(self._delete_copies, [self.dirs.writable / task_id], list),
+        )
+
+    async def _copy_writable(self, release: Release, task_id: str, owner: tuple[int, int]) -> None:
+        directory, top = self.dirs.writable / task_id, self.directory(release)
+        async with self._lock(task_id):
             await asyncio.to_thread(writable.create_directory, directory, owner)
             for name, target in writable.copies(directory, release.writable).items():
                 path = Path(release.source.directory, name)
@@ -193,12 +227,13 @@ class ArtifactCache:
         live_ids = {task.id for task in live_tasks()}
         for directory in directories:
             if directory.name not in live_ids:
-                async with self._copy_lock(directory.name):  # The node may restart the task.
+                async with self._lock(directory.name):  # The node may restart the task.
                     if all(task.id != directory.name for task in live_tasks()):
                         await asyncio.to_thread(remove_tree, directory, of_task=True)
 
-    def _copy_lock(self, task_id: str) -> asyncio.Lock:
-        return self._copy_locks.setdefault(task_id, asyncio.Lock())
+    def _lock(self, name: str) -> asyncio.Lock:
+        """Return the lock of a release, or of the copies of the task with this ID."""
+        return self._locks.setdefault(name, asyncio.Lock())
 
     def _work_for(self, name: str) -> _Work:
         return self._work.setdefault(name[:PREFIX_CHARS], _Work())
@@ -210,17 +245,25 @@ class ArtifactCache:
 
     async def _install(self, request: Request, work: _Work) -> None:
         release, source = request.release, request.release.source
-        archive = self.dirs.archives / source.digest
         await request.stop_setup()
         await self._delete_release(release.name)
-        for partial in self.dirs.archives.glob(f"{source.digest}.*{PARTIAL_SUFFIX}"):
-            await asyncio.to_thread(partial.unlink, missing_ok=True)
+        for leftover in self.dirs.archives.glob(f"{source.digest}.*{PARTIAL_SUFFIX}"):
+            await asyncio.to_thread(leftover.unlink, missing_ok=True)
+        await self._reclaimer.with_room(
+            [self.dirs.releases],
+            partial(self._build, request, work),
+            partial(self._delete_release, release.name),
+        )
+
+    async def _build(self, request: Request, work: _Work) -> None:
+        release, source = request.release, request.release.source
+        archive = self.dirs.archives / source.digest
         try:
             if not (source.is_url or archive.exists()):
                 await self._managers.download(request.task_id, archive, work.report)
             await _run_installer(request, archive, self.directory(release), work.report)
         except ArtifactError as error:
-            raise ArtifactError(f"{source.name}: {error}") from error
+            raise type(error)(f"{source.name}: {error}") from error
         if release.setup:
             work.report("running the setup command")
             await request.run_setup()
@@ -248,7 +291,8 @@ def _remove_release(path: Path) -> None:
 
 def _names_in_use(live_tasks: Iterable[api.Task]) -> set[str]:
     releases = set(filter(None, map(artifacts.of_task, live_tasks)))
-    return {name for release in releases for name in (release.name, release.source.digest)}
+    downloads = {release.source.digest for release in releases if release.source.is_url}
+    return downloads | {release.name for release in releases}
 
 
 async def _run_installer(
@@ -287,6 +331,8 @@ async def _run_installer(
         raise
     finally:
         code = await process.wait()
+    if code == os.EX_CANTCREAT:
+        raise NoSpaceError(last_line)
     if code == os.EX_DATAERR:
         raise ArtifactError(last_line)
     if code:

@@ -81,7 +81,7 @@ def main() -> int:
         install(request)
     except SwarmError as error:
         _print(str(error)[:1000])
-        return os.EX_DATAERR
+        return os.EX_CANTCREAT if isinstance(error, limits.NoSpaceError) else os.EX_DATAERR
     return 0
 
 

@@ -53,6 +53,11 @@ class Managers:
         response = await self._list_retained(ListRetainedRequest(images=identifiers))
         return set(response.unused_images)
 
+    async def spare(self, names: Collection[str] = (), images: Collection[str] = ()) -> list[str]:
+        """Return what may be deleted to free space, in that order, or raise SwarmError."""
+        request = ListRetainedRequest(names=names, images=images, list_spare=True)
+        return list((await self._list_retained(request)).spare)
+
     async def _list_retained(self, request: ListRetainedRequest) -> ListRetainedResponse:
         try:
             async with self._dial(self._remotes.select().addr) as channel:

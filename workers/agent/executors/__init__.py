@@ -20,8 +20,10 @@ if TYPE_CHECKING:
     from swarmd import api
     from swarmd.api.conditions import StopReason
     from workers.agent.artifacts.cache import ArtifactCache
+    from workers.agent.artifacts.managers import Managers
     from workers.agent.executors.health import Health, Probe, Processes, Updates
     from workers.agent.executors.supervisor.messages import HeldSocket
+    from workers.agent.reclaimer import Reclaimer, Shortage
 
 
 @dataclass(frozen=True, slots=True)
@@ -224,5 +226,8 @@ class StoresImages(Protocol):
     def image_directories(self) -> list[Path]:
         """Return the directories of this host in which the engine stores images and volumes."""
 
-    async def clean_images(self, find_unused: FindUnusedImages) -> None:
+    async def clean_images(self, find_unused: FindUnusedImages, reclaimer: Reclaimer) -> None:
         """Remove the unused images that this node has pulled, until cancelled."""
+
+    async def free_images(self, managers: Managers, shortage: Shortage) -> None:
+        """Remove images that can be pulled again, while the shortage persists."""

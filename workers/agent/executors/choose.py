@@ -30,6 +30,7 @@ from workers.agent.executors import (
 from workers.agent.executors.docker import ownership
 from workers.agent.executors.errors import RejectedError
 from workers.agent.problems import Problems
+from workers.agent.reclaimer import Reclaimer
 
 log = get_logger(__name__)
 
@@ -51,7 +52,7 @@ class Engines:
 
     def __init__(self, executors: Sequence[Executor]) -> None:
         self._executors = executors
-        self._image_stores = [item for item in executors if isinstance(item, StoresImages)]
+        self.image_stores = [item for item in executors if isinstance(item, StoresImages)]
         self.socket_holders = [item for item in executors if isinstance(item, HoldsSockets)]
 
     @property
@@ -101,13 +102,13 @@ class Engines:
 
     def image_directories(self) -> list[Path]:
         """Return the directories in which the engines store images and volumes."""
-        return [path for store in self._image_stores for path in store.image_directories()]
+        return [path for store in self.image_stores for path in store.image_directories()]
 
-    async def clean_images(self, find_unused: FindUnusedImages) -> None:
+    async def clean_images(self, find_unused: FindUnusedImages, reclaimer: Reclaimer) -> None:
         """Remove unused images from the engines that have any, until cancelled."""
         async with asyncio.TaskGroup() as group:
-            for store in self._image_stores:
-                group.create_task(store.clean_images(find_unused))
+            for store in self.image_stores:
+                group.create_task(store.clean_images(find_unused, reclaimer))
 
     def url_of(self, task: api.Task) -> str:
         """Return the URL of the socket of the task's engine, or "" if it is not known."""

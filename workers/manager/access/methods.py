@@ -45,10 +45,11 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
         "RecordSupply": _ADMIN,
     },
     "Alerts": {"ListAlerts": _FILTERED, "TestAlert": _ADMIN},
-    "ArtifactRetention": {"ListRetained": _ADMIN},
+    "ArtifactRetention": {"DiscardUpload": _ADMIN, "ListRetained": _ADMIN},
     "Artifacts": {
         "Download": _ADMIN,
         "FindUpload": Rule(anywhere(_DEPLOYER)),
+        "FreeUploads": _ADMIN,
         "ListCopies": _ADMIN,
         "ListUploads": Rule(cluster_wide(_VIEWER)),
         "ReadUpload": _ADMIN,

@@ -1,19 +1,26 @@
 """Determine which artifacts and container images are still needed."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from swarmd import api
-from swarmd.api import tasks
-from swarmd.api.protos.artifacts_pb2 import ListRetainedRequest, ListRetainedResponse, UploadStatus
+from swarmd.api import tasks, times
+from swarmd.api.protos.artifacts_pb2 import (
+    DiscardUploadRequest,
+    DiscardUploadResponse,
+    ListRetainedRequest,
+    ListRetainedResponse,
+    UploadStatus,
+)
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactRetentionServicer
 from swarmd.api.releases import artifacts
 from swarmd.api.runtime import images
 from swarmd.concurrency import iter_cooperatively
 from swarmd.errors import NotLeaderError
-from swarmd.store import ReadTx, Store, by
+from swarmd.store import ReadTx, Store, WriteTx, by
 from workers.manager import cluster_settings
-from workers.manager.history import retained_specs
+from workers.manager.history import deleted_uploads, retained_specs
+from workers.manager.history.essential import essential_specs
 
 
 class RetentionApi(ArtifactRetentionServicer):
@@ -35,7 +42,58 @@ class RetentionApi(ArtifactRetentionServicer):
                 name for name, to in request.links.items() if _is_obsolete(tx, name, to)
             ],
             unused_images=await _unused_images(tx, request.images),
+            spare=await _spare(tx, {*request.names, *request.images}) if request.list_spare else (),
         )
+
+    async def DiscardUpload(
+        self, request: DiscardUploadRequest, context: Any
+    ) -> DiscardUploadResponse:
+        def discard(tx: WriteTx) -> DiscardUploadResponse:
+            if any(item and item.source.digest == request.digest for item, _ in _essential(tx)):
+                return DiscardUploadResponse()
+            deleted_uploads.mark(tx, request.digest)
+            return DiscardUploadResponse(discarded=True)
+
+        return await self._store.update(discard)
+
+
+def _essential(tx: ReadTx) -> Iterator[tuple[artifacts.Release | None, str]]:
+    """Yield the releases and images that a lack of space never deletes."""
+    for spec in essential_specs(tx):
+        yield artifacts.of_service(spec), spec.task.container.image
+    for task in tx.tasks.find():
+        if _may_run(task):
+            yield artifacts.of_task(task), task.spec.container.image
+
+
+def _may_run(task: api.Task) -> bool:
+    return tasks.is_wanted(task) or not tasks.is_terminal(task)
+
+
+async def essential_digests(tx: ReadTx) -> set[str]:
+    """Return the digests of the artifacts that a lack of space never deletes."""
+    return {item.source.digest async for item, _ in iter_cooperatively(_essential(tx)) if item}
+
+
+async def _spare(tx: ReadTx, present: set[str]) -> list[str]:
+    """Return what a node can get again: its copies of uploads, and then the least recently used."""
+    kept, last_used = set[str](), dict[str, float]()
+    removes_images = cluster_settings.read(tx).image_cleanup
+    by_age = sorted(tx.revisions.find(), key=lambda item: times.seconds(item.note.time))
+    async for rank, revision in iter_cooperatively(enumerate(by_age, 1)):
+        if release := artifacts.of_service(revision.spec):
+            last_used[release.name] = rank
+            # A URL may have changed, so its download outlasts all releases.
+            last_used[release.source.digest] = len(by_age) + rank if release.source.is_url else 0
+        elif removes_images:
+            last_used[images.identifier(revision.spec.task.container.image)] = rank
+    async for release, image in iter_cooperatively(_essential(tx)):
+        kept.add(release.name if release else images.identifier(image))
+        if release and release.source.is_url:
+            kept.add(release.source.digest)
+        elif release:
+            last_used.setdefault(release.source.digest, 0)
+    return sorted((present & last_used.keys()) - kept, key=last_used.__getitem__)
 
 
 async def _unused_images(tx: ReadTx, identifiers: Sequence[str]) -> list[str]:
@@ -77,12 +135,15 @@ async def retained_names(tx: ReadTx) -> set[str]:
 
 async def find_uploads(tx: ReadTx) -> list[UploadStatus]:
     """Return the uploads of current specs, then those of retained revisions and current tasks."""
-    services, specs, all_tasks = tx.services.find(), list(retained_specs(tx)), tx.tasks.find()
+    services, revisions, all_tasks = tx.services.find(), tx.revisions.find(), tx.tasks.find()
     uploads = await _describe_current(services)
-    async for spec in iter_cooperatively(specs):
-        _add(uploads, artifacts.of_service(spec))
+    async for service in iter_cooperatively(services):
+        _add(uploads, artifacts.of_service(service.previous_spec))
+    async for revision in iter_cooperatively(revisions):
+        if not deleted_uploads.affects(tx, revision):
+            _add(uploads, artifacts.of_service(revision.spec))
     async for task in iter_cooperatively(all_tasks):
-        if tasks.is_wanted_job(task):
+        if _may_run(task):
             _add(uploads, artifacts.of_task(task))
     return list(uploads.values())
 

@@ -11,7 +11,7 @@ from swarmd.api import tasks
 from swarmd.api.protos import artifacts_pb2 as pb
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactsServicer
 from swarmd.api.releases import artifact_sources, artifacts
-from swarmd.artifacts import formats
+from swarmd.artifacts import formats, limits
 from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError, SwarmError
 from swarmd.logs import get_logger
@@ -50,6 +50,7 @@ class ArtifactsApi(ArtifactsServicer):
         self, request: pb.FindUploadRequest, context: Any
     ) -> pb.FindUploadResponse:
         if exists := await asyncio.to_thread(self._uploads.renew, request.digest):
+            self._uploads.space.hold(request.digest)
             self.copier.add(request.digest)  # the client is about to use it
         return pb.FindUploadResponse(exists=exists)
 
@@ -62,6 +63,13 @@ class ArtifactsApi(ArtifactsServicer):
         if not first.is_copy:
             await self.copier.wait_for_copy(first.digest)
         return pb.UploadResponse()
+
+    async def FreeUploads(self, request: pb.SpaceRequest, context: Any) -> pb.FreeUploadsResponse:
+        try:
+            await self._uploads.space.free(request.bytes)
+        except OSError as error:
+            raise limits.disk_error(error, self._uploads.directory) from error
+        return pb.FreeUploadsResponse()
 
     async def ListCopies(
         self, request: pb.ListCopiesRequest, context: Any

@@ -13,7 +13,7 @@ from swarmd.api.protos.artifacts_pb2 import DownloadResponse, UploadCopy, Upload
 from swarmd.api.releases import artifact_sources, artifacts
 from swarmd.artifacts import limits
 from swarmd.artifacts.incoming import PARTIAL_SUFFIX, IncomingFile
-from swarmd.artifacts.limits import ArtifactError
+from swarmd.artifacts.limits import ArtifactError, NoSpaceError
 from swarmd.clock import Clock
 from swarmd.concurrency import time_limit
 from swarmd.errors import AlreadyExistsError, InvalidArgumentError, NotFoundError, UnavailableError
@@ -21,10 +21,10 @@ from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.store import Store
 from workers.manager.artifacts.retention import find_uploads
+from workers.manager.artifacts.space import MIN_AGE_SECONDS, UploadSpace
 
 log = get_logger(__name__)
 POLL_SECONDS: Final = 600.0
-MIN_AGE_SECONDS: Final = 3600.0  # a client uploads before it creates the service
 COPY_RESERVED_BYTES: Final = 256 << 20
 """The space that copies leave free. They reach all managers at once, and etcd needs 160 MiB."""
 
@@ -32,8 +32,9 @@ COPY_RESERVED_BYTES: Final = 256 << 20
 class Uploads:
     """The directory of uploads, and the component that deletes unused ones."""
 
-    def __init__(self, directory: Path, store: Store, clock: Clock) -> None:
-        self.directory = directory
+    def __init__(self, space: UploadSpace, store: Store, clock: Clock) -> None:
+        self.space = space
+        self.directory = space.directory
         self._store = store
         self._clock = clock
         self._arriving: set[str] = set()
@@ -96,28 +97,40 @@ class Uploads:
 
     async def _write(self, first: UploadRequest, rest: AsyncIterator[UploadRequest]) -> None:
         path = self.path(first.digest)
+        limits.check_size(first.size)
         try:
             await asyncio.to_thread(self.directory.mkdir, PRIVATE_DIR, parents=True, exist_ok=True)
         except OSError as error:
             raise limits.disk_error(error, self.directory) from error
 
-        def write(data: bytes) -> None:
-            if first.is_copy:
-                self._check_space_for_copy(first.size - file.received)
+        def write_if_room(data: bytes) -> bool:
+            try:
+                self._check_space(first, max(first.size - file.received, len(data)))
+            except NoSpaceError:
+                return False
             file.write(data, first.size)
+            return True
 
+        await self.space.make_room(first.size)
         with IncomingFile(path) as file:
             request: UploadRequest | None = first
             while request is not None:
-                await asyncio.to_thread(write, request.data)
+                while not await asyncio.to_thread(write_if_room, request.data):
+                    remaining = max(first.size - file.received, len(request.data))
+                    await self.space.make_room(remaining)  # Another writer has taken the space.
+                    await asyncio.to_thread(self._check_space, first, remaining)
                 async with time_limit(limits.STALL_SECONDS if first.is_copy else None):
                     request = await anext(rest, None)
+            if not first.is_copy:
+                self.space.hold(first.digest)
             await asyncio.to_thread(file.commit)
         log.info("stored an upload", extra=fields(digest=first.digest, bytes=file.received))
 
-    def _check_space_for_copy(self, size: int) -> None:
-        if shutil.disk_usage(self.directory).free < size + COPY_RESERVED_BYTES:
-            raise ArtifactError(
+    def _check_space(self, upload: UploadRequest, size: int) -> None:
+        if not upload.is_copy:
+            limits.check_space(self.directory, size)
+        elif shutil.disk_usage(self.directory).free < size + COPY_RESERVED_BYTES:
+            raise NoSpaceError(
                 f"no space left on the disk of {self.directory}: a copy must leave"
                 f" {COPY_RESERVED_BYTES >> 20} MiB free"
             )

@@ -22,6 +22,7 @@ from workers.manager.access.permissions import RefusedError
 from workers.manager.control import domain_checks, service_writes
 from workers.manager.control.handlers import MissingError
 from workers.manager.history import (
+    deleted_uploads,
     migrations,
     record_removal,
     retention,
@@ -36,6 +37,8 @@ def find_problem(tx: ReadTx, revision: Revision | None) -> str:
     """Return why a service revision cannot be restored, or "" if it can."""
     if revision is None:
         return "the spec of one of its services was not recorded"
+    if deleted_uploads.affects(tx, revision):
+        return "its upload was deleted to free disk space"
     task = revision.spec.task
     secrets, configs = task.container.secrets, task.container.configs
     missing = [

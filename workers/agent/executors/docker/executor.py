@@ -21,6 +21,7 @@ from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
+from workers.agent.artifacts.managers import Managers
 from workers.agent.executors import Dependencies, FindUnusedImages
 from workers.agent.executors.docker import container, description, ownership, requirements
 from workers.agent.executors.docker.attachment import AttachmentController
@@ -38,6 +39,7 @@ from workers.agent.executors.docker.restart_guard import RestartGuard
 from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
 from workers.agent.executors.path_calls import PathCalls
 from workers.agent.problems import Problems
+from workers.agent.reclaimer import Reclaimer, Shortage
 from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
@@ -82,7 +84,7 @@ class DockerExecutor:
         abandoned = state_dir.container_owner.with_name("containers-abandoned")
         self._restart_guard = RestartGuard(self._engine, abandoned, clock)
         self._networks = BridgeNetworks(self._engine, self._owner)
-        self.images = PulledImages(self._engine, state_dir, self._problems, clock)
+        self.images = PulledImages(self._engine, state_dir, self.image_directories, clock)
         engine_api = find_engine_api(config) if config and self._is_local else None
         self._context = ControllerContext(
             engine=self._engine,
@@ -162,8 +164,11 @@ class DockerExecutor:
         uses_containerd = "io.containerd.snapshotter" in str(info.get("DriverStatus"))
         return [root, root / "volumes", *([_CONTAINERD_ROOT] if uses_containerd else [])]
 
-    async def clean_images(self, find_unused: FindUnusedImages) -> None:
-        await self.images.run(find_unused)
+    async def clean_images(self, find_unused: FindUnusedImages, reclaimer: Reclaimer) -> None:
+        await self.images.run(find_unused, reclaimer)
+
+    async def free_images(self, managers: Managers, shortage: Shortage) -> None:
+        await self.images.free(managers, shortage)
 
     def _expect_engine(self) -> None:
         self._is_expected = True

@@ -9,11 +9,14 @@ import base64
 import binascii
 import json
 import os
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Final
 
 from docker.utils import parse_repository_tag
 
 from swarmd import registry_login
+from swarmd.artifacts.limits import NoSpaceError
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from workers.agent.executors.docker.container import is_image_id
@@ -38,13 +41,18 @@ async def needs_pull(engine: Engine, image: str) -> bool:
     return not ("@" in image and await _exists_locally(engine, image))
 
 
-async def pull(engine: Engine, image: str, registry_auth: str) -> bool:
+async def pull(
+    engine: Engine,
+    image: str,
+    registry_auth: str,
+    with_room: Callable[[Callable[[], Awaitable[None]]], Awaitable[None]],
+) -> bool:
     """Pull an image, and return False if a local copy is used. Raise RejectedError without one."""
     try:
-        await _pull(engine, image, registry_auth)
+        await with_room(partial(_pull, engine, image, registry_auth))
     except TemporaryError:
         raise
-    except ExecutorError as error:
+    except (ExecutorError, NoSpaceError) as error:
         if not await _exists_locally(engine, image):
             raise RejectedError(f"image: {image}: {error}") from error
         log.warning(
@@ -77,6 +85,8 @@ async def _pull(engine: Engine, image: str, registry_auth: str) -> None:
         detail = message.get("errorDetail") or {}
         failure = detail.get("message") or message.get("error") or failure
         log.debug("pulling", extra=fields(image=image, status=message.get("status", "")))
+    if "no space left on device" in failure:  # The engine reports no error code.
+        raise NoSpaceError(failure)
     if failure:
         raise ExecutorError(failure)
 

@@ -2,15 +2,17 @@
 
 An image is removed only if the engine lacked it before the pull, it has gained no other name, no
 container has it, and a manager confirms that no revision or task refers to it. Any failure,
-including a lost record, keeps the image.
+including a lost record, keeps the image. A disk that is short of space also loses the images of old
+revisions.
 """
 
 import asyncio
 import contextlib
 import hashlib
 import json
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 from swarmd import api
@@ -21,13 +23,14 @@ from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import StateDir
+from workers.agent.artifacts.managers import Managers
 from workers.agent.executors import FindUnusedImages
 from workers.agent.executors.docker import images
 from workers.agent.executors.docker.container import full_name
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import PARSE_ERRORS, ConflictError
 from workers.agent.executors.errors import GoneError, TemporaryError
-from workers.agent.problems import Problems
+from workers.agent.reclaimer import Reclaimer, Shortage
 from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
@@ -43,10 +46,15 @@ class PulledImages:
     """The images that this node has added to one engine, with the names that it gave them."""
 
     def __init__(
-        self, engine: Engine, state_dir: StateDir, problems: Problems, clock: Clock
+        self,
+        engine: Engine,
+        state_dir: StateDir,
+        directories: Callable[[], list[Path]],
+        clock: Clock,
     ) -> None:
         self._engine = engine
-        self._problems = problems
+        self._directories = directories
+        self._reclaimer = Reclaimer(clock)  # It frees nothing, and `run` replaces it.
         self._clock = clock
         suffix = hashlib.sha256(engine.address.encode()).hexdigest()[:12]
         self._file = MirroredFile(state_dir.container_owner.with_name(f"images-{suffix}.json"))
@@ -65,14 +73,18 @@ class PulledImages:
         try:
             if await images.needs_pull(self._engine, image):
                 before = await self._list()
-                if await images.pull(self._engine, image, spec.pull_options.registry_auth):
+                with_room = partial(self._reclaimer.with_room, self._directories())
+                if await images.pull(
+                    self._engine, image, spec.pull_options.registry_auth, with_room
+                ):
                     await self._record(image, before)
             yield
         finally:
             self._reserved.remove(identifier(image))
 
-    async def run(self, find_unused: FindUnusedImages) -> None:
+    async def run(self, find_unused: FindUnusedImages, reclaimer: Reclaimer) -> None:
         """Remove unused images until cancelled."""
+        self._reclaimer = reclaimer
         self._loop = ReconcileLoop(
             "remove unused images",
             partial(self._reconcile, find_unused),
@@ -85,11 +97,12 @@ class PulledImages:
 
     def wake(self) -> None:
         """Request a check, because an image may have become unused."""
+        self._reclaimer.resume()
         if self._loop is not None:
             self._loop.wake()
 
     async def remove_unused(self, find_unused: FindUnusedImages) -> None:
-        """Remove the images whose grace period has passed. A node that is low on space has none."""
+        """Remove the images whose grace period has passed."""
         async with self._lock:
             idle = await self._find_idle()
         try:
@@ -102,21 +115,37 @@ class PulledImages:
             key: self._unused_since.get(key, now) for key, names in idle.items() if names <= unused
         }
         for image_id, since in self._unused_since.items():
-            if self._is_low_on_space or now - since >= GRACE_SECONDS:
-                async with self._lock:
-                    if (await self._find_idle()).get(image_id) == idle[image_id]:
-                        await self._remove(image_id)
+            if now - since >= GRACE_SECONDS:
+                await self._remove_if_idle(image_id, idle[image_id])
 
-    @property
-    def _is_low_on_space(self) -> bool:
-        return ProblemKind.DISK_SPACE in self._problems.current
+    async def free(self, managers: Managers, shortage: Shortage) -> None:
+        """Remove unused images without a grace period, and then those of the oldest revisions."""
+        if not self._names:
+            return
+        async with self._lock:
+            idle = await self._find_idle()
+        if not (identifiers := set[str]().union(*idle.values())):
+            return
+        ranks = dict.fromkeys(await managers.unused_images(identifiers), -1)
+        # An ID cannot be pulled, but in containerd's store it is also the digest.
+        pullable = {identifier(name) for key in idle for name in self._names.get(key, ())}
+        ranks |= {name: rank for rank, name in enumerate(await managers.spare(images=pullable))}
+        spare = [key for key, names in idle.items() if names <= ranks.keys()]
+        for image_id in sorted(spare, key=lambda key: max(ranks[name] for name in idle[key])):
+            if await shortage.persists():
+                await self._remove_if_idle(image_id, idle[image_id])
+
+    async def _remove_if_idle(self, image_id: str, identifiers: set[str]) -> None:
+        async with self._lock:
+            if (await self._find_idle()).get(image_id) == identifiers:
+                await self._remove(image_id)
 
     async def _reconcile(self, find_unused: FindUnusedImages, _is_resync: bool) -> float | None:
         if not self._names:
             return None
         with contextlib.suppress(TemporaryError):  # An outage is a problem of its own.
             await self.remove_unused(find_unused)
-        return GRACE_SECONDS if self._unused_since or self._is_low_on_space else _CHECK_SECONDS
+        return GRACE_SECONDS if self._unused_since else _CHECK_SECONDS
 
     async def _record(self, image: str, before: Mapping[str, set[str]]) -> None:
         async with self._lock:
