@@ -5,6 +5,7 @@ keeps those that a revision of its stack refers to, which outlive the service.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks
@@ -13,6 +14,8 @@ from swarmd.api.replicas import releases
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager import cluster_settings
 from workers.manager.history import records, service_history, stack_history
+
+_MAX_CHANGES: Final = 500  # etcd limits a transaction. `delete_orphans` deletes the rest later.
 
 
 def retained_specs(tx: ReadTx) -> Iterator[api.ServiceSpec]:
@@ -48,7 +51,7 @@ def prune(tx: WriteTx, service_id: str) -> None:
         own = {revision.number for revision in select(tx, candidates)}
         candidates = [revision for revision in candidates if revision.number not in own]
     for revision in candidates:
-        if not _is_in_stack_history(tx, revision):
+        if len(tx.events) < _MAX_CHANGES and not _is_in_stack_history(tx, revision):
             tx.revisions.delete(revision.id)
 
 
@@ -75,7 +78,7 @@ def delete_stack(tx: WriteTx, history_id: str) -> None:
 
 
 def delete_orphans(tx: WriteTx, before: float) -> None:
-    """Delete the history that an interrupted deployment or an older manager left behind.
+    """Delete the history that a large change, an interrupted one or an older manager left behind.
 
     A stack without services is kept if it changed after `before`, because a deployment may have
     removed all its services before creating others.
@@ -85,5 +88,4 @@ def delete_orphans(tx: WriteTx, before: float) -> None:
         if stack.name not in in_use and stack.meta.updated_at.seconds < before:
             delete_stack(tx, stack.id)
     for service_id in sorted({revision.service_id for revision in tx.revisions.find()}):
-        if tx.services.get(service_id) is None:
-            prune(tx, service_id)
+        prune(tx, service_id)

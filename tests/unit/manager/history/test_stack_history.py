@@ -7,9 +7,9 @@ from random import Random
 import pytest
 
 from swarmd.api import labels
-from swarmd.api.protos.revisions_pb2 import GetPreviewRequest, RevisionNote
+from swarmd.api.protos.revisions_pb2 import GetPreviewRequest, Revision, RevisionNote
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmError
-from tests.support import builders
+from tests.support import builders, store_helpers
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.history.releases import client, spec, version_of
 from workers.manager import cluster_settings
@@ -196,3 +196,13 @@ async def test_setting_limits_the_revisions_of_stacks_and_services(plane, limit)
         await plane.wait(15)
     tx = plane.store.view()
     assert [limit, limit] == [len(tx.revisions), len(tx.stack_histories.find()[0].revisions)]
+
+
+async def test_large_surplus_is_deleted_in_transactions_that_etcd_accepts(plane):
+    await plane.apply(spec())
+    owner = plane.service().id
+    old = (Revision(id=f"r{n}", service_id=owner, number=n, spec=spec()) for n in range(2, 602))
+    await store_helpers.add(plane.store, *old)
+    for remaining in (100, 10):
+        await plane.store.update(lambda tx: retention.delete_orphans(tx, before=0))
+        assert remaining == len(plane.store.view().revisions)
