@@ -156,7 +156,7 @@ def test_pull_that_runs_out_removes_the_images_of_old_revisions():
         contextlib.ExitStack() as stack,
     ):
         node.run()
-        ctl(node, "cluster", "update", "--task-history-limit=2")  # Containers keep their images.
+        ctl(node, "cluster", "update", "--taskhistory=2")  # Containers keep their images.
         images = [stack.enter_context(registry(docker, 5000 + n, "large")) for n in range(7)]
         client.pull(images[0])
         ctl(node, "service", "create", "--name=db", *QUICK, images[0], "busybox", "sleep", "1000")
