@@ -138,6 +138,8 @@ class Copier:
         now = self._clock.monotonic()
         new = [digest for digest, added in self._new.items() if now - added < _NEW_SECONDS]
         needed = [upload.digest for upload in await find_uploads(self._store.view())]
+        for digest in needed:  # Otherwise, it would be sent again after its deletion for space.
+            self._new.pop(digest, None)
         return [digest for digest in dict.fromkeys([*reversed(new), *needed]) if digest in stored]
 
 
