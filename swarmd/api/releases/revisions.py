@@ -6,11 +6,15 @@ revision, and restoring a revision keeps it.
 """
 
 import hashlib
+from typing import Final
 
 from swarmd import api
 from swarmd.api.lifecycle import stopping
 from swarmd.api.releases import spec_diff
 from swarmd.api.runtime import images
+
+RETAINED: Final = 10
+"""The default number of revisions that are kept for each service and each stack."""
 
 
 def changes(old: api.ServiceSpec, new: api.ServiceSpec) -> list[spec_diff.Difference]:

@@ -13,6 +13,7 @@ from enum import StrEnum
 from typing import Any, Final
 from urllib.parse import urlsplit
 
+from swarmd.api.releases.revisions import RETAINED
 from swarmd.api.settings import option_types
 from swarmd.api.settings.option_types import OptionType
 from swarmd.errors import InvalidArgumentError
@@ -151,7 +152,7 @@ class ClusterSettings:
     revision_history_limit: int = _setting(
         option_types.integer(2, _MAX_REVISIONS),
         "Number of revisions to keep of each service and stack, with their artifacts and images",
-        default="10",
+        default=str(RETAINED),
         if_invalid=_MAX_REVISIONS,
         feature="setting.revision-history-limit",
     )
