@@ -63,8 +63,8 @@ def _check_space(path: Path, space: DiskSpace, *, is_runtime: bool) -> Finding:
 
 def _describe_usage(state: StateDir, dirs: ArtifactDirs) -> Iterator[Finding]:
     uses = {
-        "releases": (dirs.releases, dirs.archives, dirs.writable),
-        "uploads": (dirs.uploads,),
+        "releases": (dirs.releases, dirs.writable),
+        "uploads and downloads": (dirs.uploads, dirs.archives),
         "data directories": (dirs.data,),
         "logs": (state.tasks, state.retained_logs, *state.root.glob("*.log*")),
         "the store": (state.store.parent, state.etcd),

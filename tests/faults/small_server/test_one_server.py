@@ -20,7 +20,7 @@ from workers.agent.executors.supervisor.cgroup import members_of
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(1500)]
 
 DEPLOYMENTS = 30
-UPLOADED_MIB, BUILT_MIB = 100, 100
+UPLOADED_MIB = 200  # An upload needs twice the space of a build.
 FILLER = "head -c 1G /dev/zero >/tmp/a; head -c 1G /dev/zero >/var/tmp/a; echo full; sleep 1d"
 
 
@@ -65,9 +65,6 @@ def shop(tmp_path) -> Path:
     shop = shutil.copytree(ROOT / "docs/examples/one-server", tmp_path / "shop")
     (shop / "redis-password").write_text("password")
     (shop / "app/assets").write_bytes(os.urandom(UPLOADED_MIB << 20))
-    setup = f"  artifact_setup: head -c {BUILT_MIB}M /dev/zero >modules\n"
-    compose = shop / "compose.yml"
-    compose.write_text(compose.read_text().replace("  artifact:", f"{setup}  artifact:"))
     return shop
 
 

@@ -163,3 +163,16 @@ def test_apps_directory_is_not_reached_through_another_users_link(tmp_path):
     os.lchown(tmp_path / "link", 7, 7)
     with pytest.raises(OSError, match="link that another user controls"):
         dirs.make()
+
+
+@pytest.mark.parametrize("content", [SCRIPT, b"damaged"])
+async def test_local_upload_is_shared_if_it_is_intact(cache, leader, content):
+    async def download(_task_id, path, _report):
+        path.write_bytes(SCRIPT)
+
+    leader.download = download
+    source = artifact_sources.parse(pin("upload:run", SCRIPT))
+    cache.dirs.uploads.mkdir(parents=True)
+    (upload := cache.dirs.uploads / source.digest).write_bytes(content)
+    await cache.install(request(Release(source, "", "")))
+    assert (content == SCRIPT) == upload.samefile(cache.dirs.archives / source.digest)

@@ -1,6 +1,6 @@
 """Install each release once, and delete the ones that are no longer needed.
 
-    archives/<digest>        a verified download
+    archives/<digest>        a verified download, or a hard link to the upload of this node
     releases/<name>/         the unpacked files, owned by the task's user
     releases/<name>.json     the record, written last: without it, the directory is incomplete
 
@@ -10,6 +10,7 @@ digest. One lock covers a digest's archive and installations, and another covers
 
 import asyncio
 import contextlib
+import hashlib
 import json
 import os
 import secrets
@@ -260,6 +261,8 @@ class ArtifactCache:
         archive = self.dirs.archives / source.digest
         try:
             if not (source.is_url or archive.exists()):
+                await asyncio.to_thread(_link_if_intact, self.dirs.uploads / source.digest, archive)
+            if not (source.is_url or archive.exists()):
                 await self._managers.download(request.task_id, archive, work.report)
             await _run_installer(request, archive, self.directory(release), work.report)
         except ArtifactError as error:
@@ -279,6 +282,13 @@ class ArtifactCache:
             replace_file(self.dirs.record(release.name), json.dumps(record).encode())
         except OSError as error:
             raise limits.disk_error(error, self.dirs.releases) from error
+
+
+def _link_if_intact(upload: Path, archive: Path) -> None:
+    """Share the file of this node's manager if possible, because a copy needs as much space."""
+    with contextlib.suppress(OSError), upload.open("rb") as file:
+        if hashlib.file_digest(file, "sha256").hexdigest() == upload.name:
+            archive.hardlink_to(upload)
 
 
 def _remove_release(path: Path) -> None:

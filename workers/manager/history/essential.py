@@ -24,8 +24,11 @@ def _of_service(tx: ReadTx, service: api.Service) -> Iterator[api.ServiceSpec]:
     history = stack_history.with_undone(tx, service_history.read(tx, service))
     earlier = [item for item in history[:-1] if not item.failed]
     yield from (item.spec for item in earlier[-1:])
-    # Without a record, the current spec is not known to work.
-    for working in [item for item in history if records.is_working(tx, item)] or earlier[-1:]:
+    recorded = [item for item in history if records.is_working(tx, item)]
+    yield from (item.spec for item in recorded)
+    # A scheduled job is recorded only after a run, which may be many deployments ago.
+    proven = {item.number for item in recorded} | _deployed_successfully(tx, service)
+    for working in ([item for item in history if item.number in proven] or earlier)[-1:]:
         yield working.spec
         older = (item.spec for item in reversed(earlier) if item.number < working.number)
         # A rollback repeats a spec, which is not its own predecessor.
@@ -34,15 +37,25 @@ def _of_service(tx: ReadTx, service: api.Service) -> Iterator[api.ServiceSpec]:
         )
 
 
+def _deployed_successfully(tx: ReadTx, service: api.Service) -> set[int]:
+    stack = tx.stack_histories.get(stack_history.history_id(stack_history.stack_of(service.spec)))
+    name = service.spec.annotations.name
+    members = (item.members.get(name) for item in _succeeded(stack or StackHistory()))
+    return {member.revision for member in members if member and member.service_id == service.id}
+
+
+def _succeeded(stack: StackHistory) -> list[StackRevision]:
+    return [item for item in stack.revisions if item.outcome == StackRevision.SUCCEEDED]
+
+
 def _of_stack(tx: ReadTx, stack: StackHistory) -> Iterator[api.ServiceSpec]:
     """Cover removed services, and those that have changed several times since."""
     history = stack.revisions
-    succeeded = [item for item in history if item.outcome == StackRevision.SUCCEEDED]
     targets = (
         stack_history.last_working(history[:-1]),
         stack_history.before_last_deployment(history),
     )
-    for revision in filter(None, (*succeeded[-2:], *targets)):
+    for revision in filter(None, (*_succeeded(stack)[-2:], *targets)):
         for member in revision.members.values():
             if found := service_history.find(tx, member.service_id, member.revision):
                 yield found.spec
