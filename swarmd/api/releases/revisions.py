@@ -14,7 +14,7 @@ from swarmd.api.releases import spec_diff
 from swarmd.api.runtime import images
 
 RETAINED: Final = 10
-"""The number of revisions that are kept for each service and each stack."""
+"""The default number of revisions that are kept for each service and each stack."""
 
 
 def changes(old: api.ServiceSpec, new: api.ServiceSpec) -> list[spec_diff.Difference]:

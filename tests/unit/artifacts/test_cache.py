@@ -20,6 +20,7 @@ from tests.support.artifact_server import artifact_server, pin
 from workers.agent.artifacts import installer
 from workers.agent.artifacts.cache import ArtifactCache, Request
 from workers.agent.artifacts.links import CurrentLinks
+from workers.agent.reclaimer import Reclaimer
 
 SCRIPT = b"#!/bin/sh\n"
 
@@ -45,7 +46,7 @@ def cache(tmp_path, leader):
     (tmp_path / "state").mkdir()
     dirs = ArtifactDirs(StateDir(tmp_path / "state"))
     dirs.make()
-    return ArtifactCache(dirs, leader, FakeClock())
+    return ArtifactCache(dirs, leader, Reclaimer(FakeClock()), FakeClock())
 
 
 @pytest.fixture
@@ -162,3 +163,16 @@ def test_apps_directory_is_not_reached_through_another_users_link(tmp_path):
     os.lchown(tmp_path / "link", 7, 7)
     with pytest.raises(OSError, match="link that another user controls"):
         dirs.make()
+
+
+@pytest.mark.parametrize("content", [SCRIPT, b"damaged"])
+async def test_local_upload_is_shared_if_it_is_intact(cache, leader, content):
+    async def download(_task_id, path, _report):
+        path.write_bytes(SCRIPT)
+
+    leader.download = download
+    source = artifact_sources.parse(pin("upload:run", SCRIPT))
+    cache.dirs.uploads.mkdir(parents=True)
+    (upload := cache.dirs.uploads / source.digest).write_bytes(content)
+    await cache.install(request(Release(source, "", "")))
+    assert (content == SCRIPT) == upload.samefile(cache.dirs.archives / source.digest)

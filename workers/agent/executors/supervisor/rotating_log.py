@@ -4,12 +4,13 @@ supervisord imports this module, so it must use only the standard library.
 """
 
 import contextlib
+import fcntl
 import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from swarmd.system import external_rotation
+from swarmd.system import external_rotation, libc
 from workers.agent.executors.supervisor import line_times
 
 _APPEND: Final = os.O_WRONLY | os.O_APPEND | os.O_CREAT
@@ -30,6 +31,23 @@ def rotate(path: str, backups: int) -> None:
         with contextlib.suppress(FileNotFoundError):
             Path(source).replace(destination)
             line_times.move(source, destination)
+
+
+def split(data: bytes, used: int, max_bytes: int, backups: int) -> list[bytes]:
+    """Divide data between a file that has `used` bytes and new ones, if possible at line ends.
+
+    The first part is for the current file. Parts that later ones would push out are omitted.
+    """
+    if not (data and max_bytes) or used + len(data) <= max_bytes:
+        return [data]
+    parts, room = [], max(0, max_bytes - used)
+    start = max(0, len(data) - max_bytes * (backups + 2))
+    while len(data) - start > room:
+        end = data.rfind(b"\n", start, start + room) + 1 or start + room * (room == max_bytes)
+        parts.append(data[start:end])
+        start, room = end, max_bytes
+    parts.append(data[start:])
+    return parts if len(parts) <= backups + 1 else [b"", *parts[-backups - 1 :]]
 
 
 class RotatingLog:
@@ -62,18 +80,13 @@ class RotatingLog:
 
     def write(self, data: bytes, now: float) -> None:
         """Append data that was produced at the given time."""
-        data = output = self.unwritten + data
+        parts = [self.unwritten + data]
         try:
-            for _ in range(external_rotation.MAX_ATTEMPTS):
-                self._close_if_moved()
-                size, data = self._prepare(), output
-                if self._index and data:
-                    self._index.record(size, now)
-                while data:
-                    data = data[os.write(self._file, data) :]
-                if self._index or not external_rotation.may_miss_output(self._file, self._path):
-                    break
-            self._prepare()
+            parts = split(parts[0], self._used_bytes(), self.max_bytes, self.backups)
+            self._append(parts, now)
+            while parts:
+                self._rotate()
+                self._append(parts, now)
         except OSError as error:
             self.close()
             if not self._has_failed:
@@ -81,7 +94,19 @@ class RotatingLog:
             self._has_failed = True
         else:
             self._has_failed = False
+        data = b"".join(parts)
         self.unwritten = data[max(0, len(data) - self._keep_bytes) :]
+
+    def drain(self, pipe: int, count: int, now: float) -> None:
+        """Append the `count` bytes in a pipe, and close it. The log must be indexed."""
+        assert self._index is not None
+        with open(pipe, "rb", buffering=0) as source:
+            with contextlib.suppress(OSError):
+                if count and self._used_bytes() + count <= self.max_bytes:
+                    self._index.record(os.lseek(self._file, 0, os.SEEK_END), now)
+                    count -= self._splice(pipe, count)
+            if count:  # It needs a rotation, or has an error to report.
+                self.write(source.read(count), now)
 
     def reopen(self) -> None:
         """Create the file, or continue in a new one if it was moved."""
@@ -113,19 +138,42 @@ class RotatingLog:
             self.close()
 
     def _prepare(self) -> int:
-        """Open the file, rotate it if it is full, and return its size."""
+        """Open the file, and return its size."""
+        self._close_if_moved()
         if self._file < 0:
             self._open()
-        size = os.fstat(self._file).st_size
-        if not 0 < self.max_bytes <= size:
-            return size
+        return os.fstat(self._file).st_size
+
+    def _used_bytes(self) -> int:
+        """Return the size that counts against the limit. Short lines have a large index."""
+        return self._prepare() + (self._index.size if self._index else 0)
+
+    def _append(self, parts: list[bytes], now: float) -> None:
+        """Write and remove the first part. After an error, its unwritten end remains."""
+        data = parts[0]
+        for _ in range(external_rotation.MAX_ATTEMPTS):
+            size, parts[0] = self._prepare(), data
+            if self._index and data:
+                self._index.record(size, now)
+            while parts[0]:
+                parts[0] = parts[0][os.write(self._file, parts[0]) :]
+            if self._index or not external_rotation.may_miss_output(self._file, self._path):
+                break
+        del parts[0]
+
+    def _splice(self, pipe: int, count: int) -> int:
+        fcntl.fcntl(self._file, fcntl.F_SETFL, 0)  # The kernel refuses O_APPEND.
+        try:
+            return libc.splice(pipe, self._file, count)
+        finally:
+            fcntl.fcntl(self._file, fcntl.F_SETFL, os.O_APPEND)
+
+    def _rotate(self) -> None:
         if self.backups:
             rotate(self._path, self.backups)
         else:
             os.ftruncate(self._file, 0)
         self._restart()
-        self._open()
-        return 0
 
     def _open(self) -> None:
         try:
