@@ -44,6 +44,7 @@ from workers.agent.executors.choose import Engines
 from workers.agent.leases.guard_client import GuardClient
 from workers.agent.leases.holder import Guard
 from workers.agent.networks.discovery import Discovery
+from workers.agent.networks.dns import NodeDns
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress.mesh import RoutingMesh
 from workers.agent.networks.overlay.driver import OverlayDriver
@@ -133,6 +134,7 @@ class Runtime:
             data_path=config.data_path_addr,
         )
         self._mesh = RoutingMesh(self.routing, host.network, clock)
+        self._dns = NodeDns(self.routing, state_dir, host.network, clock)
         self.sites = Sites(state_dir, clock, rng)
         self._disk_monitor = host.disk_monitor(problems, clock, engines)
         self.log_archive = LogArchive(state_dir.retained_logs, config.max_retained_log_bytes, clock)
@@ -231,7 +233,7 @@ class Runtime:
                 group.create_task(status.run(clock))
                 group.create_task(self._disk_monitor.run(self._reclaimer.observe))
                 group.create_task(self._reclaimer.run())
-                group.create_task(self._report_dns_demand())
+                group.create_task(self._dns.run(lambda need: self._link.report(Networked(need))))
                 if self._shares_store:
                     control = self._link.config.listen_control_api
                     group.create_task(own_manager.fetch_payloads(control, tasks, clock, self._rng))
@@ -259,15 +261,3 @@ class Runtime:
         await self.sites.shut_down()
         await shut_down(agent, self.tasks, self._clock)
         self._link.report(TasksStopped())
-
-    async def _report_dns_demand(self) -> None:
-        """Notify the parent whenever this node starts or stops needing a DNS server."""
-        reported = None
-        async for _ in self.routing.snapshot:
-            saved = self.routing.snapshot.value
-            # Every capable node attaches to ingress at startup, but most have no services.
-            is_attached = any(node.id == self._node_id for node in saved.nodes)
-            needed = is_attached and bool(saved.services or saved.tasks or saved.starting_tasks)
-            if needed != reported and (needed or saved.complete):
-                self._link.report(Networked(needed))
-                reported = needed
