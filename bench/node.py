@@ -1,4 +1,4 @@
-"""Single-node benchmarks: start-up, shutdown, crash recovery, memory and API latency."""
+"""Single-node benchmarks: start-up, shutdown, crash recovery and API latency."""
 
 import asyncio
 import statistics
@@ -6,9 +6,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-import psutil
-
-from bench.daemon import POLL_INTERVAL, TIMEOUT, Daemon, daemon, wait
+from bench.daemon import POLL_INTERVAL, TIMEOUT, Daemon, daemon
 from bench.figures import Figure
 from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
@@ -27,7 +25,6 @@ def measure(runs: int) -> Iterator[Figure]:
     yield Figure("graceful stop of an idle node", statistics.median(stops), "s", 2.0)
     with daemon() as node:
         node.start()
-        yield from _measure_memory(node)
         yield from asyncio.run(_measure_creates(node))
         node.stop()
         yield Figure("start to ready, 1,000 services in the store", node.start(), "s")
@@ -42,37 +39,11 @@ def measure(runs: int) -> Iterator[Figure]:
         node.start()
         elapsed = asyncio.run(_run_tasks(node, TASKS))
         yield Figure(f"{TASKS:,} tasks of sleep, create to all RUNNING", elapsed, "s")
-        yield from _measure_memory(node, f" with {TASKS:,} tasks")
 
 
 def _start_and_stop() -> tuple[float, float]:
     with daemon() as node:
         return node.start(), node.stop()
-
-
-def _measure_memory(node: Daemon, suffix: str = "") -> Iterator[Figure]:
-    """Measure each process's PSS, which divides shared pages among the processes using them."""
-    pids = {"parent": node.report()["pid"]}
-    pids |= {child["name"]: child["pid"] for child in node.report()["processes"] if child["pid"]}
-    wait(lambda: not _has_template(pids["parent"]))
-    sizes = {
-        name: psutil.Process(pid).memory_full_info().pss / MEBIBYTE for name, pid in pids.items()
-    }
-    for name, size in sizes.items():
-        yield Figure(f"memory of the {name}{suffix}", size, "MiB", 30 if name == "parent" else None)
-    yield Figure(f"total memory{suffix}", sum(sizes.values()), "MiB")
-
-
-def _has_template(parent: int) -> bool:
-    """Return whether the fork server used during start-up is still running."""
-    commands = (
-        child.as_dict(["cmdline"], ad_value=())["cmdline"]
-        for child in psutil.Process(parent).children()
-    )
-    try:
-        return any("workers.template" in command for command in commands)
-    except psutil.NoSuchProcess:  # it is exiting
-        return True
 
 
 def _spec(name: str, replicas: int) -> api.ServiceSpec:

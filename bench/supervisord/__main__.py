@@ -21,6 +21,7 @@ from bench.supervisord.endpoint import compare_endpoint
 from bench.supervisord.health import compare_health
 from bench.supervisord.idle import compare_idle
 from bench.supervisord.managers import Manager, running_supervisord, running_swarmd
+from bench.supervisord.memory import compare_memory
 from bench.supervisord.status import compare_status
 from swarmd.system.libc import LIBC
 from tests.support.namespaces import CLONE_NEWNET
@@ -46,8 +47,10 @@ route add default dev lan0
 @click.option("--health", is_flag=True, help="Measure only health checks.")
 @click.option("--status", is_flag=True, help="Measure only the status of 20 and 200 programs.")
 @click.option("--endpoint", is_flag=True, help="Measure only supervisorctl against swarmd.")
+@click.option("--memory", is_flag=True, help="Measure only the idle memory.")
 def main(
     *,
+    memory: bool,
     endpoint: bool,
     status: bool,
     health: bool,
@@ -70,10 +73,10 @@ def main(
         (compare_status if status else compare_endpoint)(rounds)
         return
     overlay = _enter_private_network()
-    if health:
+    if health or memory:
         if not overlay:
-            raise click.UsageError("--health requires root")
-        compare_health(rounds, scale)
+            raise click.UsageError("--health and --memory require root")
+        (partial(compare_health, rounds, scale) if health else compare_memory)()
         return
     swarmd: Callable[[], contextlib.AbstractContextManager[Manager]] = partial(
         running_swarmd, sandbox=sandbox, networks=overlay

@@ -14,7 +14,7 @@ from rich.table import Table
 from bench.supervisord.managers import SLEEP, Program, running_supervisord, running_swarmd
 
 _PROGRAMS: Final = 20
-_SETTLE_SECONDS: Final = 70  # The fork server exits after a minute.
+SETTLE_SECONDS: Final = 70  # The fork server exits after a minute.
 
 
 def compare_idle(seconds: int) -> None:
@@ -24,7 +24,7 @@ def compare_idle(seconds: int) -> None:
         for manager in (swarmd, plain):
             manager.write(*programs)
             manager.apply()
-        time.sleep(_SETTLE_SECONDS)
+        time.sleep(SETTLE_SECONDS)
         groups = [swarmd.pids(), plain.pids()]
         before = {pid: thread_usage(pid) for pids in groups for pid in pids}
         time.sleep(seconds)

@@ -189,7 +189,7 @@ def running_supervisord() -> Iterator[Manager]:
 
 
 @contextlib.contextmanager
-def running_swarmd(*, sandbox: bool = False, networks: bool = False) -> Iterator[Manager]:
+def running_swarmd(*, sandbox: bool = False, networks: bool = False) -> Iterator[Swarmd]:
     """Yield a node without services."""
     with (
         tempfile.TemporaryDirectory() as directory,
