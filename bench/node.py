@@ -12,7 +12,6 @@ from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.rpc.channel import dial_control
 
-MEBIBYTE = 1 << 20
 CREATES = 1_000
 TASKS = 1_000
 RECOVERY_TASKS = 50
