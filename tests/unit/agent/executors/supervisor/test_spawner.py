@@ -14,8 +14,11 @@ pytestmark = pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning
 
 
 def test_zygote_imports_few_modules():
-    command = [part.replace("z.serve()", "print(*sys.modules)") for part in spawner.COMMAND]
-    modules = set(subprocess.check_output(command, text=True).split())
+    python, *arguments = spawner.COMMAND
+    command = [python, "-Ximporttime", *arguments]
+    imports = subprocess.run(command, input="", capture_output=True, text=True, check=False).stderr
+    modules = {line.split()[-1] for line in imports.splitlines() if line.startswith("import time")}
+    assert zygote.__name__ in modules
     assert not modules & {"asyncio", "dataclasses", "json", "logging", "pathlib", "site"}
     assert len([name for name in modules if name.startswith(("swarmd", "workers"))]) <= 20
 

@@ -12,25 +12,14 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NoReturn
 
-import workers
 from swarmd.system import libc
-from workers.agent.spawn import pid_namespace, zygote
+from workers.agent.spawn import pid_namespace, run_zygote, zygote
 from workers.agent.spawn.setup import Descriptors, Setup, die_with_parent, fork_with_signals
 
 _START_SECONDS: Final = 0.5  # Its files may be on a stalled disk.
 _RETRY_SECONDS: Final = 60.0
 _RESPONSE_TIMEOUT: Final = 2.0  # A fork normally takes less than a millisecond.
-_PROGRAM: Final = (
-    f"import sys; sys.path.append(sys.argv[1]); import {zygote.__name__} as z; z.serve()"
-)
-COMMAND: Final = (
-    sys.executable,
-    "-ISB",
-    "-Xutf8",
-    "-c",
-    _PROGRAM,
-    str(Path(workers.__file__).resolve().parents[1]),
-)
+COMMAND: Final = (sys.executable, "-ISB", "-Xutf8", str(Path(run_zygote.__file__).resolve()))
 
 
 class Spawner:
