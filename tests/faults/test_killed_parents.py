@@ -71,4 +71,4 @@ def test_start_after_supervisord_is_killed_leaves_no_orphans(node: RealNode, ear
     assert not any(map(is_alive, children))
     after = node.wait_running(service, 5, exclude=before)  # replacements have new IDs
     assert {pid: task for task, pid in after.items()} == node.task_processes()
-    assert 2 == sum("supervisord -c" in line for line in node.processes().values())
+    assert 1 == sum("supervisord -c" in line for line in node.processes().values())

@@ -68,7 +68,9 @@ def only_pid(node: RealNode, service_id: str) -> int:
 
 
 def variables_of(node: RealNode, service_id: str) -> dict[str, str]:
-    return select(Path(f"/proc/{only_pid(node, service_id)}/environ").read_text())
+    environment = Path(f"/proc/{only_pid(node, service_id)}/environ")
+    wait(environment.read_text, "the end of the exec")  # It is empty until then.
+    return select(environment.read_text())
 
 
 def test_variables_reach_every_process_and_no_listing_or_file(node):
