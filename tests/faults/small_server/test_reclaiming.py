@@ -73,7 +73,10 @@ def small_node(options: str):
 def test_oldest_releases_are_deleted_and_built_again_for_a_rollback(tmp_path):
     with small_node("size=600m") as node:
         app = App(node, tmp_path, upload_mib=1)
-        app.deploy(*range(1, 11), setup="head -c 60M /dev/zero >modules")
+        linked = app.dirs.current / "app/version"  # It protects an older release for a second.
+        for version in range(1, 11):
+            app.deploy(version, setup="head -c 60M /dev/zero >modules")
+            wait(lambda n=version: linked.exists() and linked.read_text() == str(n), "the link")
         wait(lambda: app.installed() == [6, 7, 8, 9, 10], "only as many deletions as necessary")
         assert "" == app.warnings()
         ctl(node, "service", "rollback", "--to=1", "app")
