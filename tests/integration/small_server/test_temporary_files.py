@@ -55,7 +55,9 @@ def test_empty_files_are_limited(node):
 
 def test_new_agent_enlarges_a_directory_without_a_manager(node):
     service = Service(node, "--sandbox", "--replicas=8")
-    pid = min(node.wait_running(service.id, 8).values())
+    pid, *others = node.wait_running(service.id, 8).values()
+    # The first task can start with nearly the most that any task may hold.
+    wait(lambda: {size(pid)} == set(map(size, others)), "equal shares")
     freeze(node.worker_pid("manager"))
     os.kill(node.worker_pid("agent"), signal.SIGKILL)
     before = size(pid)
