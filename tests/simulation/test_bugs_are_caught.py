@@ -33,7 +33,15 @@ from workers.agent.tasks.task_record import TaskRecord
 from workers.manager.alerts import outages as alert_outages
 from workers.manager.control import restore, service_writes, services
 from workers.manager.data import inventory, move_steps
-from workers.manager.deployments import changes, halting, outcomes, plans, statuses, tracking
+from workers.manager.deployments import (
+    changes,
+    halting,
+    outcomes,
+    plans,
+    status_cache,
+    statuses,
+    tracking,
+)
 from workers.manager.dispatcher import assignments, status_updates
 from workers.manager.gc import reaper
 from workers.manager.history import migrations, secret_rotation, stack_history
@@ -518,7 +526,7 @@ def deployment_that_ignores_migrations(patch):
 
 @deployment_error("succeeded", seed=0)
 def deployment_that_does_not_wait(patch):
-    patch.setattr(tracking, "get_status", lambda *_: None)
+    patch.setattr(status_cache, "get_status", lambda *_: None)
 
 
 @deployment_error("rolled-back", seed=47)
