@@ -107,7 +107,7 @@ class TaskCondition(_Condition):
     RELOAD_FAILED = "err", "reload failed: {}"
     """The task keeps running with its previous secrets and configs."""
     UNCLEAN_STOP = "err", "unclean stop: {}"
-    """The task was killed after its grace period, or its stop command failed."""
+    """The task had open requests, was killed after its grace period, or its stop command failed."""
     RELOADED = "message", "reloaded (version {})", r"reloaded \(version ([0-9]+)\)"
     """The task has the secrets and configs of this spec version."""
     STOPPING = "message", "stopping for node shutdown"

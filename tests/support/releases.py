@@ -67,8 +67,10 @@ class UpgradableNode(RealNode):
         return self._run_command([f"{self.root}/current/bin/swarmctl", *args])
 
     def runs(self, release: Path) -> bool:
-        """Return whether the manager process runs from this release."""
-        command = Path(f"/proc/{self.worker_pid('manager')}/cmdline").read_text()
+        """Return whether the manager, or else the agent, runs from this release."""
+        command = Path(
+            f"/proc/{self.worker_pid('manager') or self.worker_pid('agent')}/cmdline"
+        ).read_text()
         return command.startswith(f"{release}/")
 
 

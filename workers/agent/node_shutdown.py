@@ -8,9 +8,10 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final
 
-from swarmd.api import defaults, tasks
+from swarmd.api import tasks
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.lifecycle.shutdown import Phase
+from swarmd.api.networking import domains
 from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.concurrency import time_limit
@@ -74,7 +75,7 @@ async def stop_in_order(managers: Iterable[TaskManager]) -> None:
 
 async def _stop(manager: TaskManager) -> None:
     try:
-        async with time_limit(defaults.stop_grace(manager.task.spec) + _STOP_MARGIN_SECONDS):
+        async with time_limit(domains.stop_seconds(manager.task) + _STOP_MARGIN_SECONDS):
             await manager.stop_for_shutdown()
     except TimeoutError:
         details = fields(task=tasks.name(manager.task), reason=manager.status.err or "timeout")

@@ -14,15 +14,15 @@ class Collector:
     """Collects them from events, because the tasks of a stopped service are deleted at once."""
 
     def __init__(self) -> None:
-        self._names: dict[str, list[str]] = {}  # by reason
+        self._names: dict[str, set[str]] = {}  # by reason
 
     def add(self, new: api.Task, old: api.Task) -> None:
         if text := reason(new, old):
             name = f"{new.service_annotations.name}.{new.slot or new.node_id}"
-            self._names.setdefault(text, []).append(name)
+            self._names.setdefault(text, set()).add(name)
 
     def warnings(self) -> list[str]:
         return [
-            f"{min(names)}{f' and {len(names) - 1} more' if names[1:] else ''}: {text}"
+            f"{min(names)}{f' and {len(names) - 1} more' if len(names) > 1 else ''}: {text}"
             for text, names in self._names.items()
         ]

@@ -68,7 +68,7 @@ def _request(
     values: ServiceOptions, container: api.ContainerSpec, published: Iterable[api.PortConfig]
 ) -> Request | None:
     port, path = values.health_http or (values.health_tcp or 0, "")
-    names = (name for name, target in values.domains.items() if not target)
+    names = (domain_names.split(entry)[0] for entry, target in values.domains.items() if not target)
     host = values.health_host or next(filterfalse(domain_names.is_wildcard, names), "")
     request = Request(port, path, host, is_forwarded=bool(values.domains))
     tcp = [item for item in published if item.protocol == api.PortConfig.TCP]

@@ -9,6 +9,8 @@ MAX_NAMES: Final = 100
 _MAX_NAME_LENGTH: Final = 253
 _WILDCARD: Final = "*."
 _LABEL: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
+_MAX_PATH_LENGTH: Final = 200
+_PATH: Final = re.compile(r"(/(?!\.\.?(/|\Z))[A-Za-z0-9._~@-]+)*")
 # URL parsers read a host whose last label is a number as an IPv4 address.
 _IP_ADDRESS: Final = re.compile(r"(.*\.)?([0-9]+|0x[0-9a-f]*)|\[?[0-9a-f.]*(:[0-9a-f.]*){2,}\]?")
 
@@ -62,15 +64,39 @@ def covers(pattern: str, name: str) -> bool:
     return name == pattern or (is_wildcard(pattern) and name.endswith(pattern[1:]))
 
 
+def split(entry: str) -> tuple[str, str]:
+    """Return the name and the path, or "", of an entry such as example.com/api."""
+    name, slash, rest = entry.partition("/")
+    return name, slash + rest
+
+
+def _parse_entry(text: str) -> str:
+    """Return NAME or NAME/PATH without a final slash, or raise ValueError."""
+    name, path = split(text)
+    if name.endswith(":") and path:
+        raise ValueError(f"{text[:_MAX_NAME_LENGTH]!r} is a URL: remove the scheme")
+    name, path = parse_name(name), path.removesuffix("/")
+    if len(path) > _MAX_PATH_LENGTH:
+        raise ValueError(f"the path of {name} has more than {_MAX_PATH_LENGTH} characters")
+    if not _PATH.fullmatch(path):
+        raise ValueError(
+            f"{name} has the invalid path {path!r}: use letters, digits and ._~@- between slashes,"
+            " such as /api, which includes everything below it"
+        )
+    return name + path
+
+
 def parse_list(text: str) -> Mapping[str, str]:
-    """Return the redirect target, or "", for each name in a list of NAME[=TARGET] entries."""
+    """Return the redirect target, or "", for each NAME, NAME/PATH or NAME=TARGET in a list."""
     entries = text.split(",")
     if len(entries) > MAX_NAMES:
         raise ValueError(f"a service can have at most {MAX_NAMES} names: use a wildcard")
     targets: dict[str, str] = {}
     for entry in entries:
         source, redirects, target = entry.partition("=")
-        name = parse_name(source.strip())
+        name = _parse_entry(source.strip())
+        if redirects and "/" in name:
+            raise ValueError(f"{name} cannot redirect, because it has a path: use an include file")
         if name in targets:
             raise ValueError(f"{name} is listed twice: remove one entry")
         targets[name] = parse_name(target.strip()) if redirects else ""

@@ -3,7 +3,7 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, services
+from swarmd.api import defaults, labels, services
 from swarmd.api.networking import domain_names, listening, proxy_settings
 from swarmd.api.networking.sockets import TcpAddress
 from swarmd.api.runtime import images
@@ -13,13 +13,24 @@ from swarmd.api.settings.options import ServiceOptions
 from swarmd.errors import InvalidArgumentError
 
 _DEFAULT_PORT: Final = 80
+_REQUEST_SECONDS: Final = 30.0
 _PRIVATE_SUFFIXES: Final = (".localhost", ".local", ".internal", ".lan", ".home.arpa")
 
 
-def published_port(service: api.Service) -> int:
+def published_port(service: api.Service | api.Task) -> int:
     """Return the port on 127.0.0.1 that forwards to the service, or 0 if none is allocated yet."""
     ports = filter(listening.is_domain_port, service.endpoint.ports)
     return next((port.published_port for port in ports), 0)
+
+
+def request_seconds(task: api.Task) -> float:
+    """Return how long a task's stop signal may wait for the open requests of the proxy."""
+    return max(_REQUEST_SECONDS, defaults.stop_grace(task.spec)) if published_port(task) else 0.0
+
+
+def stop_seconds(task: api.Task) -> float:
+    """Return the time that a task has to finish its requests and then to exit."""
+    return request_seconds(task) + defaults.stop_grace(task.spec)
 
 
 def uses_local_ca(values: ServiceOptions, name: str) -> bool:
@@ -77,7 +88,7 @@ def _find_problem(spec: api.ServiceSpec, values: ServiceOptions) -> str:
         return "is not supported for jobs: use the mode replicated or global"
     if spec.endpoint.mode == api.EndpointSpec.ResolutionMode.DNSRR:
         return "needs the routing mesh, which dnsrr does not use: use the endpoint mode vip"
-    for name in filter(domain_names.is_wildcard, values.domains):
+    for name, _ in map(domain_names.split, filter(domain_names.is_wildcard, values.domains)):
         if not (values.domain_certificate or uses_local_ca(values, name)):
             return (
                 f"has the wildcard {name}, for which ACME needs a DNS challenge: list each name, or"

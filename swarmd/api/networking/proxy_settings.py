@@ -1,14 +1,18 @@
 """The settings of the HTTPS proxy, and their validation."""
 
 import ipaddress
+from collections.abc import Iterable
 from typing import Final
 from urllib.parse import urlsplit
 
 from swarmd import api
+from swarmd.api import nodes
 from swarmd.api.networking.domain_names import parse_name
 from swarmd.api.protos.proxy_pb2 import ProxySettings
 from swarmd.api.scheduling import constraints
-from swarmd.errors import InvalidArgumentError
+from swarmd.api.settings import kinds
+from swarmd.api.settings.options import ROUTING_FEATURE
+from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 
 ID: Final = "proxy"
 """The kind and the ID of the stored settings."""
@@ -51,6 +55,20 @@ def conflicting_port(endpoint: api.EndpointSpec) -> int:
     )
 
 
+def check_nodes(cluster: Iterable[api.Node], subject: str) -> None:
+    """Raise FailedPreconditionError if a running node would ignore a routing setting of 0.6.0."""
+    hosts = sorted(
+        node.description.hostname or node.id
+        for node in cluster
+        if kinds.reads(node, ID) and not (kinds.reads(node, ROUTING_FEATURE) or nodes.is_down(node))
+    )
+    if hosts:
+        raise FailedPreconditionError(
+            f"{subject} needs swarmd {kinds.SINCE[ROUTING_FEATURE]} on every node: upgrade"
+            f" {', '.join(hosts)}"
+        )
+
+
 def validate(settings: ProxySettings) -> None:
     """Normalize the settings in place, or raise InvalidArgumentError."""
     try:
@@ -58,6 +76,11 @@ def validate(settings: ProxySettings) -> None:
     except constraints.InvalidConstraintError as error:
         raise InvalidArgumentError(f"invalid --constraint: {error}") from error
     settings.trusted_proxies[:] = dict.fromkeys(map(_parse_network, settings.trusted_proxies))
+    if settings.proxy_protocol and not settings.trusted_proxies:
+        raise InvalidArgumentError(
+            "--proxy-protocol needs the load balancer's address: add --trusted-proxy, or use"
+            " --no-proxy-protocol"
+        )
     if not _is_https(directory(settings)):
         raise InvalidArgumentError("invalid --acme-directory: must be an https:// URL")
     for name, text in settings.includes.items():

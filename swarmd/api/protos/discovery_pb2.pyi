@@ -289,6 +289,7 @@ class FoundService(_message.Message):
     PORTS_FIELD_NUMBER: _builtins.int
     LISTEN_FIELD_NUMBER: _builtins.int
     PREFER_LOCAL_FIELD_NUMBER: _builtins.int
+    AFFINITY_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     name: _builtins.str
     stack: _builtins.str
@@ -297,6 +298,8 @@ class FoundService(_message.Message):
     """The bind addresses of the ports, in the format of the swarmd.listen label."""
     prefer_local: _builtins.bool
     """A node that runs healthy tasks of the service balances connections across only those."""
+    affinity: _builtins.bool
+    """The proxy sends all requests of a client to one replica."""
     @_builtins.property
     def networks(self) -> _containers.RepeatedCompositeFieldContainer[Global___FoundService.Network]:
         """Includes the ingress network if the service uses the routing mesh."""
@@ -315,10 +318,11 @@ class FoundService(_message.Message):
         ports: _abc.Iterable[_types_pb2.PortConfig] | None = ...,
         listen: _builtins.str = ...,
         prefer_local: _builtins.bool = ...,
+        affinity: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "listen", b"listen", "name", b"name", "networks", b"networks", "ports", b"ports", "prefer_local", b"prefer_local", "stack", b"stack"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["affinity", b"affinity", "id", b"id", "listen", b"listen", "name", b"name", "networks", b"networks", "ports", b"ports", "prefer_local", b"prefer_local", "stack", b"stack"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

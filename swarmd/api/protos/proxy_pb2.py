@@ -26,7 +26,7 @@ from swarmd.api.protos import objects_pb2 as swarmd_dot_api_dot_protos_dot_objec
 from swarmd.api.protos import plugin_pb2 as swarmd_dot_api_dot_protos_dot_plugin__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dswarmd/api/protos/proxy.proto\x12\tswarmd.v1\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\"\xd6\x02\n\rProxySettings\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x0e\n\x06\x66ormat\x18\x03 \x01(\r\x12\x0f\n\x07\x65nabled\x18\x04 \x01(\x08\x12\x13\n\x0b\x63onstraints\x18\x05 \x03(\t\x12\x17\n\x0ftrusted_proxies\x18\x06 \x03(\t\x12\x16\n\x0e\x61\x63me_directory\x18\x07 \x01(\t\x12\x0f\n\x07\x61\x63me_ca\x18\x08 \x01(\t\x12\x1a\n\x12\x61\x63\x63\x65pted_directory\x18\t \x01(\t\x12\x38\n\x08includes\x18\n \x03(\x0b\x32&.swarmd.v1.ProxySettings.IncludesEntry\x12\x12\n\nthumbprint\x18\x0b \x01(\t\x1a/\n\rIncludesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xfb\x01\n\x06\x44omain\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x0e\n\x06\x66ormat\x18\x03 \x01(\r\x12\x0e\n\x06issuer\x18\x04 \x01(\t\x12\x12\n\nnot_before\x18\x05 \x01(\x01\x12\x11\n\tnot_after\x18\x06 \x01(\x01\x12\x16\n\x0erequested_from\x18\x07 \x01(\t\x12\x14\n\x0c\x61ttempted_at\x18\x08 \x01(\x01\x12\x10\n\x08\x66\x61ilures\x18\t \x01(\r\x12\x13\n\x0bretry_after\x18\n \x01(\x01\x12\r\n\x05\x65rror\x18\x0b \x01(\t\x12\x12\n\nservice_id\x18\x0c \x01(\t\"\x11\n\x0fGetProxyRequest\"\xa4\x02\n\x10GetProxyResponse\x12*\n\x08settings\x18\x01 \x01(\x0b\x32\x18.swarmd.v1.ProxySettings\x12/\n\x05nodes\x18\x02 \x03(\x0b\x32 .swarmd.v1.GetProxyResponse.Node\x1a\xb2\x01\n\x04Node\x12\x10\n\x08hostname\x18\x01 \x01(\t\x12\x0f\n\x07version\x18\x02 \x01(\x04\x12\r\n\x05\x65rror\x18\x03 \x01(\t\x12\x45\n\x0bsite_errors\x18\x04 \x03(\x0b\x32\x30.swarmd.v1.GetProxyResponse.Node.SiteErrorsEntry\x1a\x31\n\x0fSiteErrorsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x14\n\x12ListDomainsRequest\"c\n\x13ListDomainsResponse\x12(\n\x07\x64omains\x18\x01 \x03(\x0b\x32\x17.swarmd.v1.DomainStatus\x12\x10\n\x08problems\x18\x02 \x03(\t\x12\x10\n\x08local_ca\x18\x03 \x01(\t\"\xb7\x01\n\x0c\x44omainStatus\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\nservice_id\x18\x02 \x01(\t\x12\x14\n\x0cservice_name\x18\x03 \x01(\t\x12\x10\n\x08redirect\x18\x04 \x01(\t\x12\x0e\n\x06issuer\x18\x05 \x01(\t\x12\x12\n\nexpires_at\x18\x06 \x01(\x01\x12\x17\n\x0fnext_attempt_at\x18\x07 \x01(\x01\x12\x0e\n\x06\x65rrors\x18\x08 \x03(\t\x12\x10\n\x08\x66\x61ilures\x18\t \x01(\r\"\x14\n\x12\x46ollowSitesRequest\"\xd9\x01\n\tSiteTable\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x0f\n\x07version\x18\x02 \x01(\x04\x12\x12\n\nthumbprint\x18\x03 \x01(\t\x12\x17\n\x0ftrusted_proxies\x18\x04 \x03(\t\x12\x0f\n\x07include\x18\x05 \x01(\t\x12.\n\x05sites\x18\x06 \x03(\x0b\x32\x1f.swarmd.v1.SiteTable.SitesEntry\x1a=\n\nSitesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x1e\n\x05value\x18\x02 \x01(\x0b\x32\x0f.swarmd.v1.Site:\x02\x38\x01\"L\n\x04Site\x12\x0c\n\x04port\x18\x01 \x01(\r\x12\x10\n\x08redirect\x18\x02 \x01(\t\x12\x13\n\x0b\x63\x65rtificate\x18\x03 \x01(\x0c\x12\x0f\n\x07include\x18\x04 \x01(\t\"Q\n\x0bSiteChanges\x12#\n\x05table\x18\x01 \x01(\x0b\x32\x14.swarmd.v1.SiteTable\x12\x0f\n\x07removed\x18\x02 \x03(\t\x12\x0c\n\x04more\x18\x03 \x01(\x08\"\x8b\x01\n\nSiteReport\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12\r\n\x05\x65rror\x18\x02 \x01(\t\x12/\n\x05sites\x18\x03 \x03(\x0b\x32 .swarmd.v1.SiteReport.SitesEntry\x1a,\n\nSitesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x15\n\x13ReportSitesResponse2\xf0\x03\n\x05Proxy\x12X\n\x08GetProxy\x12\x1a.swarmd.v1.GetProxyRequest\x1a\x1b.swarmd.v1.GetProxyResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12V\n\x0bUpdateProxy\x12\x18.swarmd.v1.ProxySettings\x1a\x18.swarmd.v1.ProxySettings\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12\x61\n\x0bListDomains\x12\x1d.swarmd.v1.ListDomainsRequest\x1a\x1e.swarmd.v1.ListDomainsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12i\n\x0b\x46ollowSites\x12\x1d.swarmd.v1.FollowSitesRequest\x1a\x16.swarmd.v1.SiteChanges\"!\xda\xe4\x19\x1d\n\rswarm-manager\n\x0cswarm-worker0\x01\x12g\n\x0bReportSites\x12\x15.swarmd.v1.SiteReport\x1a\x1e.swarmd.v1.ReportSitesResponse\"!\xda\xe4\x19\x1d\n\rswarm-manager\n\x0cswarm-workerb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dswarmd/api/protos/proxy.proto\x12\tswarmd.v1\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\"\xee\x02\n\rProxySettings\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x0e\n\x06\x66ormat\x18\x03 \x01(\r\x12\x0f\n\x07\x65nabled\x18\x04 \x01(\x08\x12\x13\n\x0b\x63onstraints\x18\x05 \x03(\t\x12\x17\n\x0ftrusted_proxies\x18\x06 \x03(\t\x12\x16\n\x0e\x61\x63me_directory\x18\x07 \x01(\t\x12\x0f\n\x07\x61\x63me_ca\x18\x08 \x01(\t\x12\x1a\n\x12\x61\x63\x63\x65pted_directory\x18\t \x01(\t\x12\x38\n\x08includes\x18\n \x03(\x0b\x32&.swarmd.v1.ProxySettings.IncludesEntry\x12\x12\n\nthumbprint\x18\x0b \x01(\t\x12\x16\n\x0eproxy_protocol\x18\x0c \x01(\x08\x1a/\n\rIncludesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xfb\x01\n\x06\x44omain\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x0e\n\x06\x66ormat\x18\x03 \x01(\r\x12\x0e\n\x06issuer\x18\x04 \x01(\t\x12\x12\n\nnot_before\x18\x05 \x01(\x01\x12\x11\n\tnot_after\x18\x06 \x01(\x01\x12\x16\n\x0erequested_from\x18\x07 \x01(\t\x12\x14\n\x0c\x61ttempted_at\x18\x08 \x01(\x01\x12\x10\n\x08\x66\x61ilures\x18\t \x01(\r\x12\x13\n\x0bretry_after\x18\n \x01(\x01\x12\r\n\x05\x65rror\x18\x0b \x01(\t\x12\x12\n\nservice_id\x18\x0c \x01(\t\"\x11\n\x0fGetProxyRequest\"\xa4\x02\n\x10GetProxyResponse\x12*\n\x08settings\x18\x01 \x01(\x0b\x32\x18.swarmd.v1.ProxySettings\x12/\n\x05nodes\x18\x02 \x03(\x0b\x32 .swarmd.v1.GetProxyResponse.Node\x1a\xb2\x01\n\x04Node\x12\x10\n\x08hostname\x18\x01 \x01(\t\x12\x0f\n\x07version\x18\x02 \x01(\x04\x12\r\n\x05\x65rror\x18\x03 \x01(\t\x12\x45\n\x0bsite_errors\x18\x04 \x03(\x0b\x32\x30.swarmd.v1.GetProxyResponse.Node.SiteErrorsEntry\x1a\x31\n\x0fSiteErrorsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x14\n\x12ListDomainsRequest\"c\n\x13ListDomainsResponse\x12(\n\x07\x64omains\x18\x01 \x03(\x0b\x32\x17.swarmd.v1.DomainStatus\x12\x10\n\x08problems\x18\x02 \x03(\t\x12\x10\n\x08local_ca\x18\x03 \x01(\t\"\xc5\x01\n\x0c\x44omainStatus\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\nservice_id\x18\x02 \x01(\t\x12\x14\n\x0cservice_name\x18\x03 \x01(\t\x12\x10\n\x08redirect\x18\x04 \x01(\t\x12\x0e\n\x06issuer\x18\x05 \x01(\t\x12\x12\n\nexpires_at\x18\x06 \x01(\x01\x12\x17\n\x0fnext_attempt_at\x18\x07 \x01(\x01\x12\x0e\n\x06\x65rrors\x18\x08 \x03(\t\x12\x10\n\x08\x66\x61ilures\x18\t \x01(\r\x12\x0c\n\x04path\x18\n \x01(\t\"\x14\n\x12\x46ollowSitesRequest\"\x81\x03\n\tSiteTable\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x0f\n\x07version\x18\x02 \x01(\x04\x12\x12\n\nthumbprint\x18\x03 \x01(\t\x12\x17\n\x0ftrusted_proxies\x18\x04 \x03(\t\x12\x0f\n\x07include\x18\x05 \x01(\t\x12.\n\x05sites\x18\x06 \x03(\x0b\x32\x1f.swarmd.v1.SiteTable.SitesEntry\x12\x36\n\tupstreams\x18\x07 \x03(\x0b\x32#.swarmd.v1.SiteTable.UpstreamsEntry\x12\x16\n\x0eproxy_protocol\x18\x08 \x01(\x08\x12\x0f\n\x07\x64rained\x18\t \x01(\x08\x1a=\n\nSitesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x1e\n\x05value\x18\x02 \x01(\x0b\x32\x0f.swarmd.v1.Site:\x02\x38\x01\x1a\x45\n\x0eUpstreamsEntry\x12\x0b\n\x03key\x18\x01 \x01(\r\x12\"\n\x05value\x18\x02 \x01(\x0b\x32\x13.swarmd.v1.Upstream:\x02\x38\x01\".\n\x08Upstream\x12\x10\n\x08replicas\x18\x01 \x01(\x04\x12\x10\n\x08\x61\x66\x66inity\x18\x02 \x01(\x08\"\xa5\x01\n\x04Site\x12\x0c\n\x04port\x18\x01 \x01(\r\x12\x10\n\x08redirect\x18\x02 \x01(\t\x12\x13\n\x0b\x63\x65rtificate\x18\x03 \x01(\x0c\x12\x0f\n\x07include\x18\x04 \x01(\t\x12)\n\x05paths\x18\x05 \x03(\x0b\x32\x1a.swarmd.v1.Site.PathsEntry\x1a,\n\nPathsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\r:\x02\x38\x01\"Q\n\x0bSiteChanges\x12#\n\x05table\x18\x01 \x01(\x0b\x32\x14.swarmd.v1.SiteTable\x12\x0f\n\x07removed\x18\x02 \x03(\t\x12\x0c\n\x04more\x18\x03 \x01(\x08\"\x8b\x01\n\nSiteReport\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12\r\n\x05\x65rror\x18\x02 \x01(\t\x12/\n\x05sites\x18\x03 \x03(\x0b\x32 .swarmd.v1.SiteReport.SitesEntry\x1a,\n\nSitesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x15\n\x13ReportSitesResponse2\xf0\x03\n\x05Proxy\x12X\n\x08GetProxy\x12\x1a.swarmd.v1.GetProxyRequest\x1a\x1b.swarmd.v1.GetProxyResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12V\n\x0bUpdateProxy\x12\x18.swarmd.v1.ProxySettings\x1a\x18.swarmd.v1.ProxySettings\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12\x61\n\x0bListDomains\x12\x1d.swarmd.v1.ListDomainsRequest\x1a\x1e.swarmd.v1.ListDomainsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12i\n\x0b\x46ollowSites\x12\x1d.swarmd.v1.FollowSitesRequest\x1a\x16.swarmd.v1.SiteChanges\"!\xda\xe4\x19\x1d\n\rswarm-manager\n\x0cswarm-worker0\x01\x12g\n\x0bReportSites\x12\x15.swarmd.v1.SiteReport\x1a\x1e.swarmd.v1.ReportSitesResponse\"!\xda\xe4\x19\x1d\n\rswarm-manager\n\x0cswarm-workerb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -39,6 +39,10 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_GETPROXYRESPONSE_NODE_SITEERRORSENTRY']._serialized_options = b'8\001'
   _globals['_SITETABLE_SITESENTRY']._loaded_options = None
   _globals['_SITETABLE_SITESENTRY']._serialized_options = b'8\001'
+  _globals['_SITETABLE_UPSTREAMSENTRY']._loaded_options = None
+  _globals['_SITETABLE_UPSTREAMSENTRY']._serialized_options = b'8\001'
+  _globals['_SITE_PATHSENTRY']._loaded_options = None
+  _globals['_SITE_PATHSENTRY']._serialized_options = b'8\001'
   _globals['_SITEREPORT_SITESENTRY']._loaded_options = None
   _globals['_SITEREPORT_SITESENTRY']._serialized_options = b'8\001'
   _globals['_PROXY'].methods_by_name['GetProxy']._loaded_options = None
@@ -52,41 +56,47 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PROXY'].methods_by_name['ReportSites']._loaded_options = None
   _globals['_PROXY'].methods_by_name['ReportSites']._serialized_options = b'\332\344\031\035\n\rswarm-manager\n\014swarm-worker'
   _globals['_PROXYSETTINGS']._serialized_start=110
-  _globals['_PROXYSETTINGS']._serialized_end=452
-  _globals['_PROXYSETTINGS_INCLUDESENTRY']._serialized_start=405
-  _globals['_PROXYSETTINGS_INCLUDESENTRY']._serialized_end=452
-  _globals['_DOMAIN']._serialized_start=455
-  _globals['_DOMAIN']._serialized_end=706
-  _globals['_GETPROXYREQUEST']._serialized_start=708
-  _globals['_GETPROXYREQUEST']._serialized_end=725
-  _globals['_GETPROXYRESPONSE']._serialized_start=728
-  _globals['_GETPROXYRESPONSE']._serialized_end=1020
-  _globals['_GETPROXYRESPONSE_NODE']._serialized_start=842
-  _globals['_GETPROXYRESPONSE_NODE']._serialized_end=1020
-  _globals['_GETPROXYRESPONSE_NODE_SITEERRORSENTRY']._serialized_start=971
-  _globals['_GETPROXYRESPONSE_NODE_SITEERRORSENTRY']._serialized_end=1020
-  _globals['_LISTDOMAINSREQUEST']._serialized_start=1022
-  _globals['_LISTDOMAINSREQUEST']._serialized_end=1042
-  _globals['_LISTDOMAINSRESPONSE']._serialized_start=1044
-  _globals['_LISTDOMAINSRESPONSE']._serialized_end=1143
-  _globals['_DOMAINSTATUS']._serialized_start=1146
-  _globals['_DOMAINSTATUS']._serialized_end=1329
-  _globals['_FOLLOWSITESREQUEST']._serialized_start=1331
-  _globals['_FOLLOWSITESREQUEST']._serialized_end=1351
-  _globals['_SITETABLE']._serialized_start=1354
-  _globals['_SITETABLE']._serialized_end=1571
-  _globals['_SITETABLE_SITESENTRY']._serialized_start=1510
-  _globals['_SITETABLE_SITESENTRY']._serialized_end=1571
-  _globals['_SITE']._serialized_start=1573
-  _globals['_SITE']._serialized_end=1649
-  _globals['_SITECHANGES']._serialized_start=1651
-  _globals['_SITECHANGES']._serialized_end=1732
-  _globals['_SITEREPORT']._serialized_start=1735
-  _globals['_SITEREPORT']._serialized_end=1874
-  _globals['_SITEREPORT_SITESENTRY']._serialized_start=1830
-  _globals['_SITEREPORT_SITESENTRY']._serialized_end=1874
-  _globals['_REPORTSITESRESPONSE']._serialized_start=1876
-  _globals['_REPORTSITESRESPONSE']._serialized_end=1897
-  _globals['_PROXY']._serialized_start=1900
-  _globals['_PROXY']._serialized_end=2396
+  _globals['_PROXYSETTINGS']._serialized_end=476
+  _globals['_PROXYSETTINGS_INCLUDESENTRY']._serialized_start=429
+  _globals['_PROXYSETTINGS_INCLUDESENTRY']._serialized_end=476
+  _globals['_DOMAIN']._serialized_start=479
+  _globals['_DOMAIN']._serialized_end=730
+  _globals['_GETPROXYREQUEST']._serialized_start=732
+  _globals['_GETPROXYREQUEST']._serialized_end=749
+  _globals['_GETPROXYRESPONSE']._serialized_start=752
+  _globals['_GETPROXYRESPONSE']._serialized_end=1044
+  _globals['_GETPROXYRESPONSE_NODE']._serialized_start=866
+  _globals['_GETPROXYRESPONSE_NODE']._serialized_end=1044
+  _globals['_GETPROXYRESPONSE_NODE_SITEERRORSENTRY']._serialized_start=995
+  _globals['_GETPROXYRESPONSE_NODE_SITEERRORSENTRY']._serialized_end=1044
+  _globals['_LISTDOMAINSREQUEST']._serialized_start=1046
+  _globals['_LISTDOMAINSREQUEST']._serialized_end=1066
+  _globals['_LISTDOMAINSRESPONSE']._serialized_start=1068
+  _globals['_LISTDOMAINSRESPONSE']._serialized_end=1167
+  _globals['_DOMAINSTATUS']._serialized_start=1170
+  _globals['_DOMAINSTATUS']._serialized_end=1367
+  _globals['_FOLLOWSITESREQUEST']._serialized_start=1369
+  _globals['_FOLLOWSITESREQUEST']._serialized_end=1389
+  _globals['_SITETABLE']._serialized_start=1392
+  _globals['_SITETABLE']._serialized_end=1777
+  _globals['_SITETABLE_SITESENTRY']._serialized_start=1645
+  _globals['_SITETABLE_SITESENTRY']._serialized_end=1706
+  _globals['_SITETABLE_UPSTREAMSENTRY']._serialized_start=1708
+  _globals['_SITETABLE_UPSTREAMSENTRY']._serialized_end=1777
+  _globals['_UPSTREAM']._serialized_start=1779
+  _globals['_UPSTREAM']._serialized_end=1825
+  _globals['_SITE']._serialized_start=1828
+  _globals['_SITE']._serialized_end=1993
+  _globals['_SITE_PATHSENTRY']._serialized_start=1949
+  _globals['_SITE_PATHSENTRY']._serialized_end=1993
+  _globals['_SITECHANGES']._serialized_start=1995
+  _globals['_SITECHANGES']._serialized_end=2076
+  _globals['_SITEREPORT']._serialized_start=2079
+  _globals['_SITEREPORT']._serialized_end=2218
+  _globals['_SITEREPORT_SITESENTRY']._serialized_start=2174
+  _globals['_SITEREPORT_SITESENTRY']._serialized_end=2218
+  _globals['_REPORTSITESRESPONSE']._serialized_start=2220
+  _globals['_REPORTSITESRESPONSE']._serialized_end=2241
+  _globals['_PROXY']._serialized_start=2244
+  _globals['_PROXY']._serialized_end=2740
 # @@protoc_insertion_point(module_scope)

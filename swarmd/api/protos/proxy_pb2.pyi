@@ -56,6 +56,7 @@ class ProxySettings(_message.Message):
     ACCEPTED_DIRECTORY_FIELD_NUMBER: _builtins.int
     INCLUDES_FIELD_NUMBER: _builtins.int
     THUMBPRINT_FIELD_NUMBER: _builtins.int
+    PROXY_PROTOCOL_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     format: _builtins.int
     """The version of this record, which is 1."""
@@ -67,6 +68,8 @@ class ProxySettings(_message.Message):
     """The directory whose terms of service the operator has accepted."""
     thumbprint: _builtins.str
     """The JWK thumbprint of the ACME account's key. Set by the manager."""
+    proxy_protocol: _builtins.bool
+    """Each connection starts with a PROXY protocol header. Needs 0.6.0."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property
@@ -95,10 +98,11 @@ class ProxySettings(_message.Message):
         accepted_directory: _builtins.str = ...,
         includes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         thumbprint: _builtins.str = ...,
+        proxy_protocol: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["meta", b"meta"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["accepted_directory", b"accepted_directory", "acme_ca", b"acme_ca", "acme_directory", b"acme_directory", "constraints", b"constraints", "enabled", b"enabled", "format", b"format", "id", b"id", "includes", b"includes", "meta", b"meta", "thumbprint", b"thumbprint", "trusted_proxies", b"trusted_proxies"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accepted_directory", b"accepted_directory", "acme_ca", b"acme_ca", "acme_directory", b"acme_directory", "constraints", b"constraints", "enabled", b"enabled", "format", b"format", "id", b"id", "includes", b"includes", "meta", b"meta", "proxy_protocol", b"proxy_protocol", "thumbprint", b"thumbprint", "trusted_proxies", b"trusted_proxies"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -316,6 +320,7 @@ class DomainStatus(_message.Message):
     NEXT_ATTEMPT_AT_FIELD_NUMBER: _builtins.int
     ERRORS_FIELD_NUMBER: _builtins.int
     FAILURES_FIELD_NUMBER: _builtins.int
+    PATH_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     service_id: _builtins.str
     service_name: _builtins.str
@@ -327,6 +332,8 @@ class DomainStatus(_message.Message):
     next_attempt_at: _builtins.float
     failures: _builtins.int
     """As in Domain."""
+    path: _builtins.str
+    """The path that the service has, such as /api, or empty for the rest of the name."""
     @_builtins.property
     def errors(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -341,10 +348,11 @@ class DomainStatus(_message.Message):
         next_attempt_at: _builtins.float = ...,
         errors: _abc.Iterable[_builtins.str] | None = ...,
         failures: _builtins.int = ...,
+        path: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["errors", b"errors", "expires_at", b"expires_at", "failures", b"failures", "issuer", b"issuer", "name", b"name", "next_attempt_at", b"next_attempt_at", "redirect", b"redirect", "service_id", b"service_id", "service_name", b"service_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["errors", b"errors", "expires_at", b"expires_at", "failures", b"failures", "issuer", b"issuer", "name", b"name", "next_attempt_at", b"next_attempt_at", "path", b"path", "redirect", b"redirect", "service_id", b"service_id", "service_name", b"service_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -392,22 +400,53 @@ class SiteTable(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class UpstreamsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.int
+        @_builtins.property
+        def value(self) -> Global___Upstream: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.int = ...,
+            value: Global___Upstream | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     FORMAT_FIELD_NUMBER: _builtins.int
     VERSION_FIELD_NUMBER: _builtins.int
     THUMBPRINT_FIELD_NUMBER: _builtins.int
     TRUSTED_PROXIES_FIELD_NUMBER: _builtins.int
     INCLUDE_FIELD_NUMBER: _builtins.int
     SITES_FIELD_NUMBER: _builtins.int
+    UPSTREAMS_FIELD_NUMBER: _builtins.int
+    PROXY_PROTOCOL_FIELD_NUMBER: _builtins.int
+    DRAINED_FIELD_NUMBER: _builtins.int
     format: _builtins.int
     """The version of this message, which is 1. If it is 0, the node must not run the proxy."""
     version: _builtins.int
     """The version of the settings."""
     thumbprint: _builtins.str
     include: _builtins.str
+    proxy_protocol: _builtins.bool
+    drained: _builtins.bool
+    """The receiving node is drained."""
     @_builtins.property
     def trusted_proxies(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def sites(self) -> _containers.MessageMap[_builtins.str, Global___Site]: ...
+    @_builtins.property
+    def upstreams(self) -> _containers.MessageMap[_builtins.int, Global___Upstream]:
+        """The services by port. 0.5.0 neither sends nor reads this field and the following ones."""
+
     def __init__(
         self,
         *,
@@ -417,30 +456,80 @@ class SiteTable(_message.Message):
         trusted_proxies: _abc.Iterable[_builtins.str] | None = ...,
         include: _builtins.str = ...,
         sites: _abc.Mapping[_builtins.str, Global___Site] | None = ...,
+        upstreams: _abc.Mapping[_builtins.int, Global___Upstream] | None = ...,
+        proxy_protocol: _builtins.bool = ...,
+        drained: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["format", b"format", "include", b"include", "sites", b"sites", "thumbprint", b"thumbprint", "trusted_proxies", b"trusted_proxies", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["drained", b"drained", "format", b"format", "include", b"include", "proxy_protocol", b"proxy_protocol", "sites", b"sites", "thumbprint", b"thumbprint", "trusted_proxies", b"trusted_proxies", "upstreams", b"upstreams", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___SiteTable: _TypeAlias = SiteTable  # noqa: Y015
 
 @_typing.final
+class Upstream(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REPLICAS_FIELD_NUMBER: _builtins.int
+    AFFINITY_FIELD_NUMBER: _builtins.int
+    replicas: _builtins.int
+    affinity: _builtins.bool
+    def __init__(
+        self,
+        *,
+        replicas: _builtins.int = ...,
+        affinity: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["affinity", b"affinity", "replicas", b"replicas"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Upstream: _TypeAlias = Upstream  # noqa: Y015
+
+@_typing.final
 class Site(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class PathsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     PORT_FIELD_NUMBER: _builtins.int
     REDIRECT_FIELD_NUMBER: _builtins.int
     CERTIFICATE_FIELD_NUMBER: _builtins.int
     INCLUDE_FIELD_NUMBER: _builtins.int
+    PATHS_FIELD_NUMBER: _builtins.int
     port: _builtins.int
-    """The service's port on 127.0.0.1. A node uses 0 for a site that it cannot serve."""
+    """The service's port on 127.0.0.1. A site with neither this nor paths cannot be served."""
     redirect: _builtins.str
     """The name to redirect to, instead of proxying."""
     certificate: _builtins.bytes
     """The PEM key and chain. Empty until the first one is issued."""
     include: _builtins.str
+    @_builtins.property
+    def paths(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """The ports of the services that have a path of the name."""
+
     def __init__(
         self,
         *,
@@ -448,10 +537,11 @@ class Site(_message.Message):
         redirect: _builtins.str = ...,
         certificate: _builtins.bytes = ...,
         include: _builtins.str = ...,
+        paths: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["certificate", b"certificate", "include", b"include", "port", b"port", "redirect", b"redirect"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["certificate", b"certificate", "include", b"include", "paths", b"paths", "port", b"port", "redirect", b"redirect"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

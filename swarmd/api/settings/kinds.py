@@ -71,6 +71,7 @@ SINCE: Final[dict[str, str]] = {
     "grant.limits": "0.5.0",
     "record": "0.6.0",
     "service.data-name": "0.6.0",
+    "proxy.routing": "0.6.0",
     "deployment.operation": "0.6.0",
     "revision.deleted-upload": "0.6.0",
     "setting.revision-history-limit": "0.6.0",

@@ -351,7 +351,7 @@ DEPENDENCIES: Final = OptionType("SERVICE[=CONDITION]", _dependencies, is_list=T
 CHECK_PORT: Final = OptionType("PORT|auto", _check_port)
 CHECK_PATH: Final = OptionType("[PORT]/PATH", _check_path)
 HOST_HEADER: Final = OptionType("HOST", _host_header)
-DOMAINS: Final = OptionType("NAME[=TARGET]", domain_names.parse_list, is_list=True)
+DOMAINS: Final = OptionType("NAME[/PATH|=TARGET]", domain_names.parse_list, is_list=True)
 BIND_ADDRESSES: Final = OptionType("PORT/PROTOCOL=ADDRESS", listening.parse, is_list=True)
 SOCKETS: Final = OptionType("IP:PORT|PATH", sockets.parse_list, is_list=True)
 OWNER: Final = OptionType("[USER][:GROUP]", _owner)

@@ -44,6 +44,7 @@ LIFECYCLE_FEATURE: Final = "service.lifecycle"
 _HEALTH: Final = "service.health"
 _SOCKET: Final = "service.socket"
 _DOMAINS: Final = "service.domains"
+ROUTING_FEATURE: Final = "proxy.routing"
 _MAX_QUOTED_CHARS: Final = 200
 # The agent applies these to containers as well as host processes.
 _MONITORING: Final = ("restart_memory", "health_http", "health_tcp", "health_host", "health_action")
@@ -388,8 +389,8 @@ class ServiceOptions:
         option_types.DOMAINS,
         Scope.SERVICE,
         "Up to 100 domain names at which the proxy serves the service over HTTPS; NAME=TARGET"
-        " redirects to another name. Only adding the first name or removing the last one replaces"
-        " the tasks",
+        " redirects to another name, and NAME/PATH serves only that path. Only adding the first"
+        " name or removing the last one replaces the tasks",
         unset={},
         example="example.com,www.example.com=example.com",
         feature=_DOMAINS,
@@ -404,6 +405,17 @@ class ServiceOptions:
         example="8000",
         requires="domains",
         feature=_DOMAINS,
+        traits=Trait.NONE,
+    )
+    domain_affinity: bool = _option(
+        "swarmd.domain-affinity",
+        option_types.BOOLEAN,
+        Scope.SERVICE,
+        "Send all requests from one client address to the same replica, as Socket.IO needs",
+        default="false",
+        example="true",
+        requires="domains",
+        feature=ROUTING_FEATURE,
         traits=Trait.NONE,
     )
     domain_certificate: str = _option(
@@ -1053,6 +1065,9 @@ BY_LABEL: Final[Mapping[str, Option]] = {option.label: option for option in OPTI
 _ARTIFACT_PATH: Final = replace(
     OPTIONS["artifact"], label="a path inside swarmd.artifact", feature="service.artifact-path"
 )
+_DOMAIN_PATH: Final = replace(
+    OPTIONS["domains"], label="a path in swarmd.domains", feature=ROUTING_FEATURE
+)
 _OWN_MOUNTS: Final = replace(
     OPTIONS["sandbox"], label="a read-only root, bind mount or tmpfs for a host process"
 )
@@ -1168,6 +1183,8 @@ def with_features(values: ServiceOptions, container: api.ContainerSpec) -> list[
         or is_inner_directory(container.dir)
     ):
         used.append(_ARTIFACT_PATH)
+    if any("/" in entry for entry in values.domains):
+        used.append(_DOMAIN_PATH)
     if has_own_mounts(container):
         used.append(_OWN_MOUNTS)
     return used

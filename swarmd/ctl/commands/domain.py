@@ -53,7 +53,7 @@ def _fields(status: DomainStatus, problems: list[str]) -> dict[str, Any]:
     if awaits_retry(status, now):
         errors.append(f"next attempt in {format_duration(status.next_attempt_at - now)}")
     return {
-        "Domain": status.name,
+        "Domain": status.name + status.path,
         "Service": status.service_name,
         "Redirect": status.redirect,
         "Issuer": display_issuer(status),

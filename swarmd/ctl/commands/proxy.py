@@ -43,6 +43,11 @@ def proxy() -> None:
     metavar="CIDR",
     help='Trust the forwarded headers from this load balancer or CDN ("" for none)',
 )
+@click.option(
+    "--proxy-protocol/--no-proxy-protocol",
+    default=None,
+    help="Require a PROXY protocol header on each connection, as a TCP load balancer sends it",
+)
 @click.option("--acme-directory", metavar="URL", help="Use this CA instead of Let's Encrypt")
 @click.option(
     "--acme-ca", type=click.File("rb"), help="PEM roots for the certificate of the directory's URL"
@@ -54,6 +59,7 @@ async def enable(
     accept_terms: bool,
     constraints: Sequence[str],
     trusted_proxies: Sequence[str],
+    proxy_protocol: bool | None,
     acme_directory: str | None,
     acme_ca: BinaryIO | None,
 ) -> None:
@@ -61,13 +67,17 @@ async def enable(
 
     The nodes need nginx. Repeat the command to change a setting; the others are kept.
     """
-    await wait_for_reports(lambda: list_all(control, "node"))
+    cluster = await wait_for_reports(lambda: list_all(control, "node"))
+    if proxy_protocol:
+        proxy_settings.check_nodes(cluster, "--proxy-protocol")
     settings = (await _get(control)).settings
     settings.enabled = True
     if constraints:
         settings.constraints[:] = filter(None, constraints)
     if trusted_proxies:
         settings.trusted_proxies[:] = " ".join(trusted_proxies).replace(",", " ").split()
+    if proxy_protocol is not None:
+        settings.proxy_protocol = proxy_protocol
     if acme_directory is not None:
         settings.acme_directory = acme_directory
     if acme_ca is not None:
@@ -77,6 +87,10 @@ async def enable(
     nodes = await _apply(control, settings)
     if reason := proxy_settings.why_no_acme(settings):
         click.echo(f"Note: {printable_text(reason)}", err=True)
+    _report_nodes(nodes)
+
+
+def _report_nodes(nodes: Sequence[GetProxyResponse.Node]) -> None:
     if serving := [node.hostname for node in nodes if not node.error]:
         click.echo(printable_text(f"The proxy runs on {', '.join(serving)}"))
     if not nodes or len(serving) < len(nodes):

@@ -82,8 +82,11 @@ async def converge(
     ]
     stops = UncleanStops(control, service_ids)
     try:
-        async with time_limit(timeout_seconds), stops.watching():
-            await _run_waiters(waiters, stop_on_failure=stop_on_failure)
+        async with stops.watching():
+            async with time_limit(timeout_seconds):
+                await _run_waiters(waiters, stop_on_failure=stop_on_failure)
+            display.close()
+            await stops.wait_for_requests(service for service, _ in display.last.values())
     except TimeoutError:
         display.close()
         assert timeout_seconds is not None

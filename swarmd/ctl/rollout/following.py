@@ -10,7 +10,7 @@ from typing import Final
 import click
 from grpc import aio
 
-from swarmd import ids
+from swarmd import api, ids
 from swarmd.api.display.next_run import format_next_run
 from swarmd.api.jobs import runs
 from swarmd.api.protos import deployments_pb2 as messages
@@ -81,19 +81,19 @@ async def follow(control: Control, deployment: Deployment, options: Options) -> 
         control, (item.service_id for item in deployment.members if not deployment.scope)
     )
     async with stops.watching():
-        result = await _follow(control, deployment, options)
+        result = await _follow(control, deployment, options, stops)
     stops.warn()
     if result is None:
         return ExitStatus.INTERRUPTED
     if not options.detach:
         await warn_of_node_problems(control, [member.service_id for member in result.members])
-    if result.state == Deployment.SUCCEEDED:
-        await _show_next_runs(control, result)
     output.show_outcome(result, options)
     return 0 if result.state in (Deployment.SUCCEEDED, Deployment.RUNNING) else 1
 
 
-async def _follow(control: Control, deployment: Deployment, options: Options) -> Deployment | None:
+async def _follow(
+    control: Control, deployment: Deployment, options: Options, stops: UncleanStops
+) -> Deployment | None:
     """Return the last state of the deployment, or None after Ctrl+C."""
     log, display = output.Log(options), ProgressDisplay(quiet=options.quiet)
     advisors: dict[str, Advisor] = {}
@@ -117,6 +117,10 @@ async def _follow(control: Control, deployment: Deployment, options: Options) ->
                 advisor = advisors.setdefault(entry.service.id, Advisor(control, display))
                 with contextlib.suppress(aio.AioRpcError):  # the next call waits for a manager
                     await advisor.advise(entry.service, deployments.to_progress(entry))
+        display.close()
+        services = await _list_services(control, deployment)
+        await stops.wait_for_requests(() if options.detach else services)
+        _show_next_runs(deployment, services)
     except asyncio.CancelledError:  # Ctrl+C stops the client only
         display.close()
         command = f"deployment attach {deployment.id}" if deployment.locks else "status"
@@ -149,12 +153,18 @@ def _can_detach(deployment: Deployment, options: Options) -> bool:
     return options.detach and is_applied and deployment.state == Deployment.RUNNING
 
 
-async def _show_next_runs(control: Control, deployment: Deployment) -> None:
-    if deployment.action not in (Deployment.DEPLOY, Deployment.START):
-        return
-    with contextlib.suppress(aio.AioRpcError):  # this must not change the exit status
-        names = (member.name for member in deployment.members)
-        for service in (await list_named(control, "service", names)).values():
-            if runs.has_schedule(service):
-                next_run = format_next_run(service, time.time())
-                click.echo(f"{service.spec.annotations.name} runs next: {next_run}", err=True)
+async def _list_services(control: Control, deployment: Deployment) -> list[api.Service]:
+    """Return the services that a finished deployment has left running."""
+    if not deployments.is_active(deployment) and deployment.action != Deployment.STOP:
+        with contextlib.suppress(aio.AioRpcError):  # this must not change the exit status
+            names = (member.name for member in deployment.members)
+            return list((await list_named(control, "service", names)).values())
+    return []
+
+
+def _show_next_runs(deployment: Deployment, services: list[api.Service]) -> None:
+    is_start = deployment.action in (Deployment.DEPLOY, Deployment.START)
+    if is_start and deployment.state == Deployment.SUCCEEDED:
+        for service in filter(runs.has_schedule, services):
+            next_run = format_next_run(service, time.time())
+            click.echo(f"{service.spec.annotations.name} runs next: {next_run}", err=True)

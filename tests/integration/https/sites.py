@@ -24,6 +24,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         size = len(self.rfile.read(int(self.headers.get("Content-Length", 0))))
         self.send_response(200)
+        if self.path == "/events":
+            self.send_header("Content-Type", "text/event-stream")
         self.end_headers()
         if self.path == "/events":
             self.wfile.write(b"data: first\n\n")
@@ -110,3 +112,14 @@ def self_signed(directory: Path, name: str, key: str = "rsa:2048", days: int = 9
     path = directory / f"{len(list(directory.iterdir()))}.pem"
     path.write_bytes(pem.replace(b"\n", b"\r\n"))
     return path
+
+
+def send(cluster: Cluster, url: str, body: bytes | None = None, **headers: str):
+    headers = {name.replace("_", "-"): value for name, value in headers.items()}
+    return cluster.client().request(cluster.manager.host.address, url, body, headers)
+
+
+def include(cluster: Cluster, path: Path, text: str, domain: str = "other.internal"):
+    path.write_text(text)
+    options = [f"--domain={domain}"] if domain else []
+    return cluster.manager.ctl("proxy", "include", *options, str(path))

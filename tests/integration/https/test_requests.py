@@ -7,7 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.https.sites import Cluster, nginx_master, self_signed, single_node
+from tests.integration.https.sites import (
+    Cluster,
+    include,
+    nginx_master,
+    self_signed,
+    send,
+    single_node,
+)
 from tests.support.acme import Client
 from tests.support.advice import follow
 from tests.support.cluster import wait
@@ -26,17 +33,6 @@ def cluster() -> Iterator[Cluster]:
         for name in ("shop", "other", "a.wild"):
             cluster.get(f"https://{name}.internal")
         yield cluster
-
-
-def send(cluster: Cluster, url: str, body: bytes | None = None, **headers: str):
-    headers = {name.replace("_", "-"): value for name, value in headers.items()}
-    return cluster.client().request(cluster.manager.host.address, url, body, headers)
-
-
-def include(cluster: Cluster, path: Path, text: str, domain: str = "other.internal"):
-    path.write_text(text)
-    options = [f"--domain={domain}"] if domain else []
-    return cluster.manager.ctl("proxy", "include", *options, str(path))
 
 
 @pytest.mark.parametrize(

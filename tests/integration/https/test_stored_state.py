@@ -1,9 +1,12 @@
 """The proxy through an upgrade from 0.4.0, a rollback and a restore, and under roles."""
 
-from tests.integration.https.sites import OPTIONS, Cluster, is_listening, single_node
+import json
+
+from tests.integration.https.sites import OPTIONS, Cluster, include, is_listening, single_node
 from tests.interop.net_nodes import UpgradableNetNode
 from tests.support.networks import Lan, NetNode
 from tests.support.paths import ROOT
+from tests.support.quorum import join_environment
 from tests.support.releases import check_out, install_release, switch_release
 from tests.support.unix_users import NAMES, User, open_to_users
 
@@ -35,6 +38,44 @@ def test_upgrade_and_rollback(net: Lan):
         cluster.ctl("proxy", "enable", "--constraint=node.role==manager")
         cluster.create("web", "shop.internal")
         assert cluster.get(URL).certificate == certificate
+
+
+def test_sites_are_served_while_nodes_run_0_5_0(net: Lan, tmp_path):
+    with (
+        UpgradableNetNode(net.host(), "--hostname=node1", *OPTIONS) as manager,
+        UpgradableNetNode(net.host(), "--hostname=node2", *OPTIONS) as worker,
+    ):
+        old = install_release(check_out("8a61b32c", manager.root / "source"), manager.root / "old")
+        new, cluster = install_release(ROOT, manager.root / "new"), Cluster(manager, net.host())
+        for node in (manager, worker):
+            node.use(old)
+        manager.start()
+        worker.environment |= join_environment(manager) | {
+            "SWARMD_JOIN_TOKEN": manager.worker_token
+        }
+        worker.start()
+        cluster.ctl("proxy", "enable")
+        cluster.create("web", "shop.internal", "--replicas=4")
+        assert include(cluster, tmp_path / "http.conf", "gzip on;", domain="").returncode == 0
+        client = cluster.client()
+
+        def check_sites() -> None:
+            cluster.ctl("proxy", "enable")  # Each node has then loaded its configuration.
+            for node in (manager, worker):
+                cluster.get(URL, node=node)
+                replies = [client.request(node.host.address, URL).text for _ in range(40)]
+                assert len({json.loads(reply)["pid"] for reply in replies}) == 4
+            assert not cluster.domains()["shop.internal"]["Error"]
+
+        for node, release in ((worker, new), (manager, new), (worker, old)):
+            switch_release(node, release)
+            check_sites()
+        for command in (
+            ("service", "update", "--domains=shop.internal/api", "web"),
+            ("service", "update", "--domain-affinity", "web"),
+            ("proxy", "enable", "--proxy-protocol", "--trusted-proxy=192.0.2.1"),
+        ):
+            assert "needs swarmd 0.6.0 on every node: upgrade node2" in cluster.fails(*command)
 
 
 def test_restore_keeps_the_certificates(net: Lan, tmp_path):

@@ -42,6 +42,14 @@ def test_names_are_normalized_and_keep_their_order():
         ("a.test,A.test.", "listed twice"),
         ("a.test=*.b.test", "cannot redirect to a wildcard"),
         ("a.test=a.test", "redirect loop"),
+        ("a.test,a.test/", "listed twice"),
+        ("a.test/api,A.test/api/", "listed twice"),
+        ("a.test/api=b.test", "cannot redirect"),
+        ("a.test/" + "a" * 200, "more than 200 characters"),
+        *(
+            (f"a.test/a{text}b", "invalid path")
+            for text in (*"*?%$;{\"' \\\nü", "//", "/../", "/./")
+        ),
         ("c.test=a.test,a.test=b.test,b.test=a.test", "redirect loop"),
         ("*.a.test=www.a.test", "redirect loop"),
         (",".join(f"n{index}" for index in range(MAX_NAMES + 1)), "at most 100 names"),

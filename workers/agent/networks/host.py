@@ -135,6 +135,9 @@ class NetworkHost:
 
         return await asyncio.to_thread(check)
 
+    async def count_connections(self, address: str, published_port: int) -> int:
+        return await asyncio.to_thread(conntrack.count_established, address, published_port)
+
     # Listeners
 
     def dynamic_ports(self, path: Path) -> PortMappings:

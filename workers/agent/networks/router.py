@@ -24,8 +24,9 @@ class TrafficRouter:
     async def watch_ports(self, task: api.Task, report: Callable[[str], None]) -> None:
         """Report why clients cannot reach a running task's ports, or "", until cancelled."""
 
-    async def drain(self, task: api.Task) -> None:
-        """Return when it is safe to signal a task whose status already has a stop reason."""
+    async def drain(self, task: api.Task) -> str:  # noqa: ARG002
+        """Wait until a task with a stop reason may be signalled, and describe any open requests."""
+        return ""
 
     def refresh(self) -> None:
         """Update the routes after the status of a task has changed."""

@@ -62,7 +62,7 @@ class ControllerHandle:
                     status.port_status.CopyFrom(ports)
         return status
 
-    async def stop_details(self, seconds: float) -> api.TaskStatus:
+    async def stop_details(self, seconds: float, interrupted: str) -> api.TaskStatus:
         """Return the details after a shutdown of this duration, with an error if it was unclean."""
         status = await self.details()
         problem, grace = "", defaults.stop_grace(self._record.task.spec)
@@ -71,7 +71,7 @@ class ControllerHandle:
                 problem = await self.current.stop_problem()
         if not problem and status.container.exit_code == _KILLED_EXIT_CODE and 0 < grace <= seconds:
             problem = killed_message(grace)
-        if problem:
+        if problem := "; ".join(filter(None, (problem, interrupted))):
             log.warning("task did not stop gracefully", extra=self._record.fields(reason=problem))
             TaskCondition.UNCLEAN_STOP.write(status, problem)
         return status

@@ -305,8 +305,8 @@ class TaskManager:
     async def _stop(self) -> api.TaskStatus:
         """Save the reason, wait until the task has left traffic, and only then signal it."""
         await self._statuses.wait_saved()
-        if self.status.state == api.TaskState.RUNNING:
-            await self._router.drain(self.snapshot())
+        is_running = self.status.state == api.TaskState.RUNNING
+        interrupted = await self._router.drain(self.snapshot()) if is_running else ""
         controller, began = await self._engine.get(Call.SHUTDOWN), self._clock.monotonic()
         with contextlib.suppress(errors.GoneError):
             if await self._may_overlap(controller):
@@ -314,7 +314,7 @@ class TaskManager:
                     await controller.shutdown()
             else:
                 await controller.shutdown()
-        return await self._engine.stop_details(self._clock.monotonic() - began)
+        return await self._engine.stop_details(self._clock.monotonic() - began, interrupted)
 
     async def _may_overlap(self, controller: Controller) -> bool:
         """Return whether the task's replacement can start during its grace period."""

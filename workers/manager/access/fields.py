@@ -201,7 +201,7 @@ OPTIONS: Final[Mapping[str, Rule]] = {
     **_allowed("socket_mode socket_stdin"),
     "domains": rules.check_domains,
     "domain_certificate": rules.check_certificate,
-    **_allowed("domain_port domain_ca"),  # `ports` checks the target of the resulting port
+    **_allowed("domain_port domain_ca domain_affinity"),  # `ports` checks the resulting port
     # Root reads, exposes or changes the owner of the paths in these.
     **_admin_only("node_env_file docker_socket"),
     **_admin_only("runtime_directory runtime_directory_mode state_directory state_directory_mode"),

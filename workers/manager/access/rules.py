@@ -290,7 +290,8 @@ def check_domains(scope: Scope, _text: str = "") -> None:
     granted = [pattern for grant in scope.grants for pattern in grant.limits.domains]
     kept = options.of_service(scope.stored).domains
 
-    def check(name: str) -> None:
+    def check(entry: str) -> None:
+        name, _ = domain_names.split(entry)
         if not any(domain_names.covers(pattern, name) for pattern in granted):
             raise scope.refuse(f"domain {name}", "a grant that lists it in --domain")
 

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 from swarmd import api
 from swarmd.api import labels, networks
+from swarmd.api.networking import domain_names
 from swarmd.api.releases import canaries, payload_versions
 from swarmd.api.runtime import images
 from swarmd.api.settings import options
@@ -20,7 +21,7 @@ def check(tx: ReadTx, specs: Iterable[api.ServiceSpec], origin: api.Service.Orig
             _check_mesh(tx, spec)
             holders = _find_holders(tx) if holders is None else holders
             for name in names:
-                _check_owner(spec, name, holders.get(name, ()), origin)
+                _check_owner(spec, name, holders.get(domain_names.split(name)[0], ()), origin)
 
 
 def _new_names(tx: ReadTx, spec: api.ServiceSpec) -> list[str]:
@@ -45,14 +46,18 @@ def _find_holders(tx: ReadTx) -> dict[str, list[api.ServiceSpec]]:
             and service.spec.update.failure_action == api.UpdateConfig.ROLLBACK
         )
         for spec in (service.spec, service.previous_spec) if may_return else (service.spec,):
-            for name in options.of_service(spec).domains:
+            for name, _ in map(domain_names.split, options.of_service(spec).domains):
                 holders.setdefault(name, []).append(spec)
     return holders
 
 
 def _check_owner(
-    spec: api.ServiceSpec, name: str, holders: Iterable[api.ServiceSpec], origin: api.Service.Origin
+    spec: api.ServiceSpec,
+    entry: str,
+    holders: Iterable[api.ServiceSpec],
+    origin: api.Service.Origin,
 ) -> None:
+    name, _ = domain_names.split(entry)
     for other in holders:
         service = other.annotations.name
         if _owner(other) == _owner(spec) or service == spec.annotations.name:
@@ -62,6 +67,9 @@ def _check_owner(
                 f"domain {name} is already in use outside {_owner(spec)}: choose another name, or"
                 " ask an admin to release it"
             )
+        has_stack = any(item.annotations.labels.get(labels.STACK) for item in (spec, other))
+        if not has_stack and entry not in options.of_service(other).domains:
+            continue  # Services outside stacks may divide a name by path.
         raise InvalidArgumentError(
             f"domain {name} belongs to {_owner(other)}: choose another name, or first remove it"
             f" from {service} and let that update finish"

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.lifecycle import dependencies, health_checks
+from swarmd.api.networking import proxy_settings
 from swarmd.api.runtime import images, replica_data
 from swarmd.api.settings import option_support, options
 from swarmd.errors import FailedPreconditionError, UnimplementedError
@@ -95,6 +96,8 @@ def _managers(change: Change) -> None:
             change.tx.check_readable(option.feature)
         except FailedPreconditionError as error:
             raise FailedPreconditionError(f"{option.label}: {error}") from error
+        if option.feature == options.ROUTING_FEATURE:
+            proxy_settings.check_nodes(change.tx.nodes.find(), option.label)
 
 
 def _node_loss(change: Change) -> None:

@@ -63,6 +63,7 @@ def from_service(tx: ReadTx, service: api.Service) -> FoundService | None:
         ports=service.endpoint.ports,
         listen=listening.effective_label(service),
         prefer_local=options.of_service(service.spec).prefer_local,
+        affinity=options.of_service(service.spec).domain_affinity,
     )
 
 

@@ -13,6 +13,7 @@ from swarmd import api
 from swarmd.api import defaults, nodes, services, tasks, times
 from swarmd.api.lifecycle import breakers, moves
 from swarmd.api.lifecycle.moves import Reason
+from swarmd.api.networking import domains
 from swarmd.api.releases import canaries
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
@@ -160,7 +161,7 @@ class Planner:
         if move.reason is Reason.DRAIN:
             limit = options.of_service(self.service.spec).drain_timeout
         delay = times.seconds(update_plan.active_config(self.service).delay)
-        expected = delay + defaults.stop_grace(move.old.spec)
+        expected = delay + domains.stop_seconds(move.old)
         return not limit or self.stalled_seconds >= limit + expected
 
     def _choose_batch(self, queued: list[Move], service_slots: list[Slot]) -> list[Move]:

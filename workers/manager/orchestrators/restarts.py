@@ -11,10 +11,11 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import conditions, defaults, nodes, services, tasks
+from swarmd.api import conditions, nodes, services, tasks
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers
 from swarmd.api.lifecycle.restarts import max_delay
+from swarmd.api.networking import domains
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.scheduling import pairs
 from swarmd.api.task_labels import TaskLabel
@@ -275,7 +276,7 @@ class DelayedStarts(TimedLoop):
 
     def _stop_timed_out(self, task: api.Task, stopping: Iterable[api.Task], now: float) -> bool:
         if task.id not in self._blocked_until:
-            grace = max(defaults.stop_grace(other.spec) for other in stopping)
+            grace = max(domains.stop_seconds(other) for other in stopping)
             self._blocked_until[task.id] = now + grace + STOP_TIMEOUT_SECONDS
         return self._blocked_until[task.id] <= now
 

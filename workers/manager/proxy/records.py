@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from swarmd import api, ids
 from swarmd.api import times
-from swarmd.api.networking import domains, proxy_settings
-from swarmd.api.protos.proxy_pb2 import Domain, ProxySettings, Site, SiteTable
+from swarmd.api.networking import domain_names, domains, proxy_settings
+from swarmd.api.protos.proxy_pb2 import Domain, ProxySettings, SiteTable, Upstream
 from swarmd.api.releases import payload_versions
 from swarmd.api.settings import options
 from swarmd.store import ReadTx, WriteTx, by
@@ -28,6 +28,7 @@ class Claim:
     redirect: str
     issuer: str
     """A directory URL, LOCAL, or SECRET and the name of a secret."""
+    path: str = ""
 
 
 def settings(tx: ReadTx) -> ProxySettings:
@@ -39,11 +40,12 @@ def all_claims(tx: ReadTx) -> list[Claim]:
     directory, found = proxy_settings.directory(settings(tx)), []
     for service in sorted(tx.services.find(by.has_domains()), key=_creation_order):
         values = options.of_service(service.spec)
-        for name, redirect in values.domains.items():
+        for entry, redirect in values.domains.items():
+            name, path = domain_names.split(entry)
             issuer = LOCAL if domains.uses_local_ca(values, name) else directory
             if values.domain_certificate:
                 issuer = SECRET + values.domain_certificate
-            found.append(Claim(name, service, redirect, issuer))
+            found.append(Claim(name, service, redirect, issuer, path))
     return found
 
 
@@ -51,9 +53,14 @@ def _creation_order(service: api.Service) -> tuple[float, str]:
     return times.seconds(service.meta.created_at), service.id
 
 
+def routes(tx: ReadTx) -> dict[tuple[str, str], Claim]:
+    """Return the claim that is served for each name and path. The oldest service wins."""
+    return {(claim.name, claim.path): claim for claim in reversed(all_claims(tx))}
+
+
 def claims(tx: ReadTx) -> dict[str, Claim]:
-    """Return the claim that is served for each name. Within a stack, the oldest service wins."""
-    return {claim.name: claim for claim in reversed(all_claims(tx))}
+    """Return the claim that chooses each name's certificate: the one with the first path."""
+    return {name: claim for (name, _), claim in sorted(routes(tx).items(), reverse=True)}
 
 
 def site_table(tx: ReadTx) -> SiteTable:
@@ -64,14 +71,26 @@ def site_table(tx: ReadTx) -> SiteTable:
         version=current.meta.version.index,
         thumbprint=current.thumbprint,
         trusted_proxies=current.trusted_proxies,
+        proxy_protocol=current.proxy_protocol,
         include=current.includes.get(proxy_settings.HTTP_BLOCK, ""),
     )
-    for name, claim in claims(tx).items():
+    for (name, path), claim in routes(tx).items():
         if port := domains.published_port(claim.service):
-            site = Site(port=port, redirect=claim.redirect, certificate=read_secret(tx, name))
-            site.include = current.includes.get(name, "")
-            table.sites[name].CopyFrom(site)
+            site = table.sites[name]
+            site.certificate, site.include = read_secret(tx, name), current.includes.get(name, "")
+            if path:
+                site.paths[path] = port
+            else:
+                site.port, site.redirect = port, claim.redirect
+            table.upstreams[port].CopyFrom(_upstream(tx, claim.service.spec))
     return table
+
+
+def _upstream(tx: ReadTx, spec: api.ServiceSpec) -> Upstream:
+    return Upstream(
+        replicas=spec.replicated.replicas if spec.HasField("replicated") else len(tx.nodes.find()),
+        affinity=options.of_service(spec).domain_affinity,
+    )
 
 
 def write_domain(tx: WriteTx, name: str, **values: Any) -> None:

@@ -1,5 +1,6 @@
 """The Proxy gRPC service, and the leader component behind it."""
 
+import copy
 from collections.abc import AsyncIterator, Iterator
 from random import Random
 from typing import Any, Final
@@ -31,8 +32,8 @@ from workers.manager.proxy import records, status
 
 _PAUSE_SECONDS: Final = 0.05
 _MAX_MESSAGE_BYTES: Final = 1 << 20
-_Plan = tuple[SiteTable, frozenset[str]]
-"""The sites, and the IDs of the nodes that serve them."""
+_Plan = tuple[SiteTable, dict[str, bool]]
+"""The sites, and whether each node that serves them is drained, by ID."""
 
 
 class ProxyApi(ProxyServicer):
@@ -89,6 +90,9 @@ class ProxyApi(ProxyServicer):
         async for _ in self._plan:
             if self._plan.value is not None:
                 table = self._plan.value[0] if node_id in self._selected() else SiteTable()
+                if self._selected().get(node_id):
+                    table = copy.copy(table)
+                    table.drained = True
                 if table != sent:
                     for message in _differences(sent or SiteTable(), table):
                         yield message
@@ -104,7 +108,7 @@ class ProxyApi(ProxyServicer):
     async def _follow_settings(self, watcher: Watcher) -> None:
         while True:
             while not self._is_enabled():
-                self._plan.set((SiteTable(), frozenset()))
+                self._plan.set((SiteTable(), {}))
                 await watcher.next()
             from workers.manager.proxy.issuer import Issuer  # noqa: PLC0415 - as above
 
@@ -120,7 +124,7 @@ class ProxyApi(ProxyServicer):
         while True:
             tx = self._store.view()
             with self._guard:
-                selected = frozenset(node.id for node in status.selected_nodes(tx))
+                selected = {node.id: nodes.is_drained(node) for node in status.selected_nodes(tx)}
                 self._plan.set((records.site_table(tx), selected))
             self._reports = {
                 key: report for key, report in self._reports.items() if tx.nodes.get(key)
@@ -132,8 +136,8 @@ class ProxyApi(ProxyServicer):
     def _is_enabled(self) -> bool:
         return records.settings(self._store.view()).enabled
 
-    def _selected(self) -> frozenset[str]:
-        return frozenset() if self._plan.value is None else self._plan.value[1]
+    def _selected(self) -> dict[str, bool]:
+        return {} if self._plan.value is None else self._plan.value[1]
 
     def _serving(self, name: str) -> list[bool]:
         """Return whether each selected node that may accept connections has loaded a name."""

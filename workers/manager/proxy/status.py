@@ -74,15 +74,17 @@ def of_domains(tx: ReadTx, reports: Mapping[str, SiteReport], now: float) -> Lis
         response.problems.append(f"no running node is selected for the proxy: {fix}")
     response.problems.extend(_by_error((node.hostname, node.error) for node in states))
     response.problems.extend(site_errors(proxy_settings.HTTP_BLOCK))
-    served = records.claims(tx)
-    for claim in sorted(records.all_claims(tx), key=lambda claim: claim.name):
-        domain, owner = tx.domains.get(claim.name) or Domain(), served[claim.name].service
+    served, certified = records.routes(tx), records.claims(tx)
+    for claim in sorted(records.all_claims(tx), key=lambda claim: (claim.name, claim.path)):
+        domain, issuer = tx.domains.get(claim.name) or Domain(), certified[claim.name].issuer
+        owner = served[claim.name, claim.path].service
         status = DomainStatus(
             name=claim.name,
+            path=claim.path,
             service_id=claim.service.id,
             service_name=claim.service.spec.annotations.name,
             redirect=claim.redirect,
-            issuer=claim.issuer,
+            issuer=issuer,
             expires_at=domain.not_after,
             failures=domain.failures,
             errors=[*filter(None, [domain.error]), *site_errors(claim.name)],
@@ -90,9 +92,9 @@ def of_domains(tx: ReadTx, reports: Mapping[str, SiteReport], now: float) -> Lis
         if owner.id != claim.service.id:
             name = owner.spec.annotations.name
             status.errors[:] = [f"{name} serves this name: remove the name or that service"]
-        elif domain.id and settings.enabled and not claim.issuer.startswith(records.SECRET):
+        elif domain.id and settings.enabled and not issuer.startswith(records.SECRET):
             changed_at = times.seconds(settings.meta.updated_at)
-            status.next_attempt_at = schedule.due_at(domain, claim.issuer, now, changed_at)
+            status.next_attempt_at = schedule.due_at(domain, issuer, now, changed_at)
         response.domains.append(status)
     return response
 

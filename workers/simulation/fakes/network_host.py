@@ -136,6 +136,9 @@ class SimulatedNetworkHost(NetworkHost):
     async def delete_misdirected_flows(self, vips: Collection[VirtualIP]) -> None:
         await self.kernel.run_command()
 
+    async def count_connections(self, address: str, published_port: int) -> int:
+        return 0
+
     async def has_pending_connections(self, address: str, pid: int) -> bool:
         process = self.engine.find(pid)
         return process is not None and process.is_hung

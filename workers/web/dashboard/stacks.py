@@ -104,14 +104,16 @@ async def read_domains(channel: aio.Channel) -> dict[str, View]:
     stub: Any = ProxyStub(channel)
     reply = await if_supported(stub.ListDomains(ListDomainsRequest(), **_CALL_OPTIONS))
     return {
-        f"{status.service_id}/{status.name}": _domain_view(status, list(reply.problems))
+        f"{status.service_id}/{status.name}{status.path}": _domain_view(
+            status, list(reply.problems)
+        )
         for status in (reply.domains if reply else ())
     }
 
 
 def _domain_view(status: DomainStatus, problems: list[str]) -> View:
     return {
-        "name": status.name,
+        "name": status.name + status.path,
         "service": status.service_id,
         "redirect": status.redirect,
         "issuer": display_issuer(status),

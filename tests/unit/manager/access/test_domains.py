@@ -49,6 +49,15 @@ async def test_names_must_be_granted(store):
         )
 
 
+async def test_path_needs_the_grant_and_the_owner_of_its_name(store):
+    assert not create(store, site("shop.test/api,a.pr.test/api"))
+    assert "with domain bank.test:" in create(store, site("bank.test/a.pr.test"))
+    await add(store, service("blog_web", "blog", domains="shop.test,a.pr.test/blog"))
+    for entry in ("shop.test/api", "a.pr.test", "a.pr.test/api"):
+        with pytest.raises(InvalidArgumentError, match="belongs to stack blog"):
+            domain_checks.check(store.view(), [site(entry).spec], api.Service.Origin())
+
+
 async def test_rollback_adds_only_granted_names(store):
     revoked = site("old.test").spec
     restores.check(store.view(), revoked, revoked, LIMITED)

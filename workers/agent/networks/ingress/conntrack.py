@@ -44,6 +44,7 @@ _BY_SOURCE, _BY_TARGET = 1 << 0, 1 << 1
 _SEEN_REPLY: Final = 1 << 1  # IPS_SEEN_REPLY
 _DST_NAT: Final = 1 << 5  # IPS_DST_NAT
 _HANDSHAKE_STATES: Final = frozenset({1, 2})  # SYN_SENT, SYN_RECV
+_ESTABLISHED: Final = 3
 _PROTOCOLS: Final = {"tcp": 6, "udp": 17, "sctp": 132}
 _PROTOCOL_NAMES: Final = {number: name for name, number in _PROTOCOLS.items()}
 _MAX_FILTERED_DUMPS: Final = 16  # each one walks the kernel's whole table
@@ -62,6 +63,7 @@ class Entry:
     has_reply: bool
     in_handshake: bool
     """Whether this is a TCP connection that has not completed its handshake."""
+    is_established: bool
     mark: int
     is_dnat: bool
     """Whether the destination was translated."""
@@ -127,6 +129,13 @@ def count_handshakes(address: str) -> int:
         return sum(entry.in_handshake for entry in _list_entries(connection, address))
 
 
+def count_established(address: str, published_port: int) -> int:
+    """Return the number of open TCP connections that a published port has led to an address."""
+    with _connect() as connection:
+        entries = _list_entries(connection, address)
+        return sum(item.is_established and item.original_port == published_port for item in entries)
+
+
 def _is_stale(entry: Entry, backends: Iterable[Backend]) -> bool:
     return any(
         entry.protocol == _PROTOCOLS[backend.protocol]
@@ -190,6 +199,7 @@ def _parse_entry(payload: bytes) -> Entry | None:
     if source is None or _SOURCE_PORT not in reply_ports:
         return None
     tcp = parse_attributes(parse_attributes(attributes.get(_PROTOCOL_INFO, b"")).get(1, b""))
+    state = tcp.get(1, b"\0")[0]
     (status,) = struct.unpack("!I", attributes[_STATUS])
     return Entry(
         protocol=reply_ports[_NUMBER][0],
@@ -198,7 +208,8 @@ def _parse_entry(payload: bytes) -> Entry | None:
         original_address=socket.inet_ntoa(parse_attributes(original[_IP])[_TARGET_V4]),
         has_reply=bool(status & _SEEN_REPLY),
         original_port=int.from_bytes(original_ports[_TARGET_PORT]),
-        in_handshake=tcp.get(1, b"\0")[0] in _HANDSHAKE_STATES,
+        in_handshake=state in _HANDSHAKE_STATES,
+        is_established=state == _ESTABLISHED,
         mark=int.from_bytes(attributes.get(_MARK, b"")),
         is_dnat=bool(status & _DST_NAT),
         key=pack_attribute(_ORIGINAL | NESTED, attributes[_ORIGINAL])

@@ -1,4 +1,4 @@
-"""Drain pending connections before a task stops.
+"""Drain pending connections and open requests before a task stops.
 
 After a task is removed from load balancing, clients may still have its address in their DNS cache,
 be in a TCP handshake with it, or be waiting in its accept queue. These connections would be refused
@@ -9,7 +9,9 @@ import contextlib
 from typing import Final
 
 from swarmd import api
-from swarmd.api import networks
+from swarmd.api import conditions, networks
+from swarmd.api.display.words import counted
+from swarmd.api.networking import domains
 from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.concurrency import time_limit
@@ -80,6 +82,8 @@ def has_dns(network: api.Network) -> bool:
 
 
 _POLL_INTERVAL: Final = 0.02
+_REQUEST_POLL_INTERVAL: Final = 0.2
+_PLANNED: Final = (conditions.StopReason.REQUESTED, conditions.StopReason.NODE_SHUTDOWN)
 _IDLE_POLLS: Final = 2  # a packet may have matched the old rules while they were being replaced
 
 
@@ -89,3 +93,25 @@ async def wait_drained(address: str, pid: int, host: NetworkHost, clock: Clock) 
     while idle_polls < _IDLE_POLLS:
         await clock.sleep(_POLL_INTERVAL)
         idle_polls = 0 if await host.has_pending_connections(address, pid) else idle_polls + 1
+
+
+async def wait_requests(
+    task: api.Task, address: str, routing: Routing, host: NetworkHost, clock: Clock, *, since: float
+) -> str:
+    """Wait for the proxy's requests to a withdrawn task, and describe any that are still open.
+
+    nginx reuses a connection only briefly, so each one that stays open has a request.
+    """
+    seconds = domains.request_seconds(task)
+    if not seconds or conditions.stop_reason(task.status) not in _PLANNED:
+        return ""
+    with contextlib.suppress(OSError):  # The task must stop even if conntrack cannot be read.
+        while count := await host.count_connections(address, domains.published_port(task)):
+            requests = counted(count, "request")
+            if not routing.view.value.service_tasks(task.service_id):
+                return f"interrupted up to {requests}, because no other replica was serving"
+            if clock.monotonic() >= since + seconds:
+                fix = "to wait longer, raise stop_grace_period above that"
+                return f"interrupted {requests} after {seconds:g}s: {fix}"
+            await clock.sleep(_REQUEST_POLL_INTERVAL)
+    return ""

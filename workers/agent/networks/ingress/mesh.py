@@ -29,6 +29,7 @@ from workers.agent.networks.ingress.drain import (
     wait_dns_expired,
     wait_drained,
     wait_replacement_listed,
+    wait_requests,
 )
 from workers.agent.networks.ingress.plan import (
     Attachment,
@@ -155,14 +156,14 @@ class RoutingMesh(TrafficRouter):
     def _has_new_task(self) -> bool:
         return self._clock.monotonic() < self._last_start + _STARTUP_SECONDS
 
-    async def drain(self, task: api.Task) -> None:
+    async def drain(self, task: api.Task) -> str:
         """Wait until a stopping task gets no new connections and has accepted the pending ones.
 
         Returns immediately if the task cannot have clients.
         """
         address = _ingress_address(task) if self._is_installed else ""
         if not (address or await can_have_clients(task, self._host)):
-            return
+            return ""
         self.refresh()
         await wait_replacement_listed(task, self._routing)
         with contextlib.suppress(TimeoutError):
@@ -170,12 +171,17 @@ class RoutingMesh(TrafficRouter):
                 await self._loop.sync()
                 await self._balancer.sync()
         if conditions.stop_reason(task.status) in _UNRESPONSIVE:
-            return  # it would not serve the remaining clients, and its replacement is waiting
+            return ""  # it would not serve the remaining clients, and its replacement is waiting
+        began = self._clock.monotonic()
         await wait_dns_expired(task, self._routing, self._clock)
-        if address:
-            with contextlib.suppress(TimeoutError):
-                async with time_limit(_DRAIN_TIMEOUT):
-                    await wait_drained(address, task.status.container.pid, self._host, self._clock)
+        if not address:
+            return ""
+        with contextlib.suppress(TimeoutError):
+            async with time_limit(_DRAIN_TIMEOUT):
+                await wait_drained(address, task.status.container.pid, self._host, self._clock)
+        return await wait_requests(
+            task, address, self._routing, self._host, self._clock, since=began
+        )
 
     async def _watch_view(self) -> None:
         async for _ in self._view:

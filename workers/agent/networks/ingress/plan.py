@@ -11,6 +11,7 @@ from swarmd import api
 from swarmd.api.networking import listening
 from swarmd.api.networking.addresses import parse as parse_address
 from swarmd.api.protos.discovery_pb2 import FoundService, FoundTask
+from workers.agent.networks.ingress import replica_addresses
 from workers.agent.networks.view import RoutingView
 
 INGRESS: Final = api.PortConfig.PublishMode.INGRESS
@@ -44,6 +45,17 @@ class Peer:
 
 
 @dataclass(frozen=True, slots=True)
+class Replica:
+    """A task, and the loopback addresses at which the proxy reaches it."""
+
+    loopbacks: tuple[str, ...]
+    address: str
+    port: int
+    node: str = ""
+    """The ingress address of its node, unless it is local."""
+
+
+@dataclass(frozen=True, slots=True)
 class PublishedPort:
     """A published port and its backends."""
 
@@ -64,6 +76,8 @@ class PublishedPort:
 
     Such a node may already know that no replica is healthy, so it would return the connection.
     """
+    replicas: tuple[Replica, ...] | None = None
+    """None unless this is the port of a service's domains."""
 
     @property
     def has_backend(self) -> bool:
@@ -241,6 +255,23 @@ def _plan_port(  # noqa: PLR0917
         for task in eligible
         if task.node_id == view.node_id and (task.id, _listen_port(task, port)) not in unready
     ]
+    remote_tasks = [
+        task for task in eligible if task.node_id != view.node_id and task.node_id in nodes
+    ]
+    replicas, prefer_local = None, service.prefer_local
+    if listening.is_domain_port(port):
+        prefer_local &= not service.affinity
+        serving = local_tasks if prefer_local and local_tasks else local_tasks + remote_tasks
+        loopbacks = replica_addresses.assign(serving, affinity=service.affinity)
+        replicas = tuple(
+            Replica(
+                loopbacks.get(task.id, ()),
+                task.addresses[network],
+                _listen_port(task, port),
+                "" if task.node_id == view.node_id else nodes[task.node_id],
+            )
+            for task in serving
+        )
     unhealthy = () if local_tasks else view.unhealthy_tasks(service.id)
     standby = [
         task
@@ -248,11 +279,7 @@ def _plan_port(  # noqa: PLR0917
         if task.starting and task.node_id == view.node_id and network in task.addresses
     ]
     local_tasks += standby
-    tasks_per_node = Counter(
-        nodes[task.node_id]
-        for task in eligible
-        if task.node_id != view.node_id and task.node_id in nodes
-    )
+    tasks_per_node = Counter(nodes[task.node_id] for task in remote_tasks)
     return PublishedPort(
         protocol=_PROTOCOLS[port.protocol],
         port=port.published_port,
@@ -263,8 +290,9 @@ def _plan_port(  # noqa: PLR0917
         remote_nodes=tuple(sorted(tasks_per_node.items())),
         is_process=any(task.id in view.processes for task in local_tasks),
         listen=tuple(listening.addresses(bind_address, addresses)) if bind_address else None,
-        prefer_local=service.prefer_local and not standby,
+        prefer_local=prefer_local and not standby,
         is_standby=bool(standby),
+        replicas=replicas,
     )
 
 

@@ -19,7 +19,7 @@ from ipaddress import IPv4Address
 from typing import Final
 
 from swarmd.api.lifecycle.health_checks import PACKET_MARK
-from workers.agent.networks.ingress import plan
+from workers.agent.networks.ingress import plan, replica_addresses
 from workers.agent.networks.ingress.listeners import ANY_ADDRESS
 from workers.agent.networks.ingress.plan import Peer, Plan, PublishedPort
 from workers.agent.networks.overlay import desired
@@ -77,6 +77,7 @@ def _balancing_rules(published: PublishedPort, plan: Plan) -> Iterator[str]:
         # No program can listen on port 0. A UDP flow would stay there after the service is back.
         yield f"{protocol} {'drop' if published.protocol == 'udp' else 'dnat to :0'} {comment}"
         return
+    yield from _replica_rules(published)
     forward = f"ct mark set {_weighted_marks(published.remote_nodes)} goto sw-onward {comment}"
     if not published.local_tasks:
         yield forward
@@ -98,6 +99,28 @@ def _balancing_rules(published: PublishedPort, plan: Plan) -> Iterator[str]:
     else:
         selector = round_robin([f"{address} . {port}" for address, port in published.local_tasks])
         yield f"{protocol} dnat ip addr . port to {selector} {comment}"
+
+
+def _replica_rules(published: PublishedPort) -> Iterator[str]:
+    """Yield the rules for the proxy's connections to a particular task.
+
+    The IP ID of a forwarded SYN identifies the task. A node that no longer has it, or that runs
+    0.5.0, balances the connection as usual, so outdated rules never lead to another service.
+    """
+    reachable = dict(published.remote_nodes)
+    for replica in published.replicas or ():
+        number = plan.node_number(replica.address)
+        if not replica.node:
+            action = f"meta l4proto tcp dnat to {replica.address}:{replica.port}"
+            yield f"ip daddr {FORWARD_ADDRESS} ip id {number} {action}"
+        elif replica.node in reachable:
+            action = (
+                f"ip id set {number} ct mark set {address_mark(replica.node):#x} goto sw-onward"
+            )
+        else:
+            continue
+        if replica.loopbacks:
+            yield f"ip daddr {{ {', '.join(replica.loopbacks)} }} {action}"
 
 
 def _weighted_marks(nodes: Iterable[tuple[str, int]]) -> str:
@@ -148,6 +171,11 @@ def _build_sets(plan: Plan) -> dict[str, Elements]:
             (verdict for port, verdict in verdicts.items() if port.listen is None),
         ),
         "sw-open-at": _elements("ipv4_addr . inet_proto . inet_service : verdict", bound_verdicts),
+        # Ports that the proxy also reaches at the addresses of replicas.
+        "sw-domains": _elements(
+            "inet_proto . inet_service : verdict",
+            (verdict for port, verdict in verdicts.items() if port.replicas is not None),
+        ),
     }
 
 
@@ -174,6 +202,7 @@ def _build_fixed_chains(plan: Plan) -> dict[str, Chain]:
                 f"ip daddr . {_PORT} @sw-taken-at return",
                 f"{_PORT} vmap @sw-open",
                 f"ip daddr . {_PORT} vmap @sw-open-at",
+                f"ip daddr {replica_addresses.NETWORK} {_PORT} vmap @sw-domains",
             )
         ),
         # Forward a connection to the node in its conntrack mark.

@@ -63,18 +63,26 @@ def revert_includes(table: SiteTable, loaded: SiteTable) -> list[str]:
         old = loaded.sites.get(name, Site())
         if site.include != old.include:
             changed.append(name)
-            site.include, site.port = old.include, site.port if old.port else 0
+            site.include = old.include
+            if not _is_served(old):
+                site.port = 0
+                site.paths.clear()
     return changed
 
 
+def _is_served(site: Site) -> bool:
+    return bool(site.port or site.paths)
+
+
 def _fallbacks(new: Site, old: Site) -> Iterator[Site]:
-    previous = old if old.port else Site(include=new.include, certificate=old.certificate)
+    previous = old if _is_served(old) else Site(include=new.include, certificate=old.certificate)
     for include, certificate in (
         (previous.include, new.certificate),
         (new.include, previous.certificate),
         (previous.include, previous.certificate),
     ):
-        site = Site(port=new.port, redirect=new.redirect, include=include, certificate=certificate)
+        site = copy.copy(new)
+        site.include, site.certificate = include, certificate
         if site != new:
             yield site
     yield Site(certificate=new.certificate)

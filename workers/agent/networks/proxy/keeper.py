@@ -75,6 +75,8 @@ class Keeper:
             return None  # The cache is damaged, so nginx is left alone until a manager responds.
         try:
             is_running = await self._nginx.maintain(is_resync=is_resync)
+            if await asyncio.to_thread(self._nginx.check_files):
+                self._handled = None
             if table != self._handled or not is_running or (is_resync and self._errors):
                 self._handled = None
                 await self._load(table)
@@ -91,6 +93,7 @@ class Keeper:
             raise SwarmError(f"the sites have the unknown format {table.format}: upgrade swarmd")
         await self._nginx.prepare()
         valid, self._errors = await containment.select(table, self._loaded, self._nginx.test)
+        _keep_surplus_replicas(valid, self._loaded)
         try:
             await self._nginx.load(valid)
         except RefusedError as error:
@@ -106,3 +109,11 @@ class Keeper:
         if table != self._loaded:
             self._loaded = table
             await asyncio.to_thread(self._cache.write, cache_files.encode(table))
+
+
+def _keep_surplus_replicas(table: SiteTable, loaded: SiteTable) -> None:
+    """Avoid a reload for scaling down alone, because it closes the clients' idle connections."""
+    if table.sites == loaded.sites:
+        for port in table.upstreams.keys() & loaded.upstreams.keys():
+            upstream = table.upstreams[port]
+            upstream.replicas = max(upstream.replicas, loaded.upstreams[port].replicas)

@@ -31,15 +31,16 @@ from swarmd.state.state_dir import StateDir, make_directory, swap_file
 from swarmd.system import commands
 from swarmd.system.trees import remove_tree
 from workers.agent.networks.ingress.listeners import Owner, find_owners, list_listeners
-from workers.agent.networks.proxy import config
+from workers.agent.networks.proxy import config, files
 from workers.agent.networks.proxy.config import Config, Host
 
 log = get_logger(__name__)
 _MIME_TYPES: Final = Path("/etc/nginx/mime.types")
-_MAX_FILES: Final = 32768
+_MAX_FILES: Final = 65536
 _COMMAND_SECONDS: Final = 60.0
 _STOP_SECONDS: Final = 5.0
 _POLL_SECONDS: Final = 0.02
+_RELAY: Final = 'upstream: "http://unix:'
 _FATAL: Final = re.compile(r"\[emerg\] (?:\d+#\d+: )?(.*)")
 _RETRIED: Final = re.compile(rf"bind\(\) to .* \({errno.EADDRINUSE}: .*")
 
@@ -56,6 +57,7 @@ class Nginx:
         self._clock = clock
         self._program = ""
         self._host: Host | None = None
+        self._logs: set[tuple[Path, int]] = set()
 
     async def prepare(self) -> None:
         """Inspect the host and create what nginx needs, or raise SwarmError or OSError."""
@@ -67,11 +69,16 @@ class Nginx:
     async def test(self, table: SiteTable) -> str:
         """Return why nginx refuses these sites, or ""."""
         self._write("test.conf", table)
-        return await self._run("-t", "-c", str(self._directory / "test.conf"), cwd=Path("/"))
+        make_directory(cwd := self._directory / "test")
+        return await self._run("-t", "-c", str(self._directory / "test.conf"), cwd=cwd)
 
     async def load(self, table: SiteTable) -> None:
         """Start or reload nginx, and wait until it serves these sites. Raise SwarmError."""
         rendered = self._write("nginx.conf", table)
+        if table.drained:
+            (self._directory / config.DRAINED_FILE).touch()
+        else:
+            (self._directory / config.DRAINED_FILE).unlink(missing_ok=True)
         if (master := self._master()) is None:
             await self._start()
         elif await self._loaded_digest() != rendered.digest:
@@ -93,6 +100,17 @@ class Nginx:
                 _signal([other for other in processes if _is_master(other) and other != master])
         return master is not None
 
+    def check_files(self) -> bool:
+        """Rotate and reopen the logs, and return whether the free space needs a reload. Blocks."""
+        if self._host is None or (master := self._master()) is None:
+            return False
+        files.rotate_access_log()
+        if (logs := files.list_logs(master)) != self._logs:  # also after logrotate
+            files.create_access_log()
+            _signal([master], signal.SIGUSR1)
+            self._logs = logs
+        return files.has_room(had_room=self._host.has_room) != self._host.has_room
+
     async def stop(self) -> None:
         """Stop nginx after a short time for open requests, and delete its files."""
         if not self._directory.exists():
@@ -112,6 +130,9 @@ class Nginx:
             options = ("--system", "--user-group", "--no-create-home", "--home-dir=/nonexistent")
             commands.run(_find_program("useradd"), *options, "--shell=/bin/false", config.USER)
         make_directory(self._directory)
+        self._directory.chmod(0o711)  # for the workers; the parent keeps all other users out
+        if not (certificate := self._directory / config.ADDRESS_CERTIFICATE).exists():
+            swap_file(certificate, files.create_address_certificate())
         banner = subprocess.run(  # noqa: S603 - a fixed program
             [self._program, "-v"], capture_output=True, text=True, check=False
         ).stderr
@@ -123,6 +144,8 @@ class Nginx:
             cpus=len(os.sched_getaffinity(0)),
             max_files=min(_MAX_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[1]),
             mime_types=_MIME_TYPES if _MIME_TYPES.exists() else None,
+            access_log=files.create_access_log(),
+            has_room=files.has_room(had_room=self._host is None or self._host.has_room),
         )
 
     def _write(self, name: str, table: SiteTable) -> Config:
@@ -165,7 +188,8 @@ class Nginx:
 
     async def _start(self) -> None:
         _signal(await asyncio.to_thread(self._processes))  # They finish their requests.
-        (self._directory / config.DIGEST_SOCKET).unlink(missing_ok=True)
+        for path in self._directory.glob("*.sock"):
+            path.unlink(missing_ok=True)
         if conflict := await asyncio.to_thread(self._find_conflict):
             raise SwarmError(conflict)
         if error := await self._run("-c", str(self._directory / "nginx.conf"), cwd=self._directory):
@@ -179,7 +203,8 @@ class Nginx:
         _signal([master], signal.SIGHUP)
         output, deadline = "", self._clock.monotonic() + _COMMAND_SECONDS
         while await self._loaded_digest() != digest:
-            output += self._drain_log()
+            lines = self._drain_log().splitlines(keepends=True)
+            output += "".join(line for line in lines if f"] {master.pid}#" in line)
             if not all(map(_RETRIED.fullmatch, _FATAL.findall(output))):
                 raise RefusedError(self._explain(output))
             if self._clock.monotonic() > deadline or not self._is_ours(master):
@@ -204,6 +229,7 @@ class Nginx:
         text = path.read_text(errors="replace") if path.exists() else ""
         if lines := text.splitlines():
             os.truncate(path, 0)
+            lines = [line for line in lines if _RELAY not in line] or lines  # It logs the cause.
             log.info("nginx reported errors", extra=fields(count=len(lines), last=lines[-1]))
         return text
 

@@ -1,0 +1,332 @@
+"""How requests reach the replicas, and how their responses return."""
+
+import contextlib
+import http.client
+import json
+import re
+import ssl
+import subprocess
+import sys
+import tempfile
+import uuid
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from tests.integration.https.sites import include, nginx_master, send, single_node
+from tests.support.cluster import wait
+from tests.support.networks import lan
+from tests.support.paths import ROOT
+from tests.support.system_python import PYTHON, require_modules
+from workers.agent.networks.proxy import files
+
+URL = "https://shop.internal"
+GUIDE = ROOT / "docs/workloads/https.md"
+APPLICATION = r"""
+import http.server, json, os, sys, threading
+class Handler(http.server.BaseHTTPRequestHandler):
+    protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
+    def do_GET(self):
+        action, _, value = self.path.partition("?")
+        if action == "/abort":
+            with open(value, "a") as file:
+                print(self.command, file=file)
+            self.close_connection = True
+            return
+        if action == "/deafen":
+            server.shutdown()
+            server.socket.close()
+        size = len(self.rfile.read(int(self.headers.get("Content-Length", 0))))
+        self.send_response(502 if action == "/502" else 200)
+        self.send_header("Content-Type", value if action == "/stream" else "application/json")
+        if action == "/header":
+            self.send_header(*value.split("="))
+        if action in ("/stream", "/header"):
+            self.end_headers()
+            self.wfile.write(b"data: first\n\n")
+            self.rfile.read()
+            return
+        reply = dict(pid=os.getpid(), peer=self.client_address[1], path=self.path, size=size)
+        body = json.dumps(reply | {"name": sys.argv[1], **self.headers}).encode().ljust(2000)
+        self.send_header("Content-Length", len(body))
+        if action == "/deafen":
+            self.send_header("Connection", "close")
+        self.end_headers()
+        self.wfile.write(body)
+    do_POST = do_DELETE = do_PUT = do_GET
+server = http.server.ThreadingHTTPServer(("", int(os.environ["PORT"])), Handler)
+server.serve_forever(0.05)
+threading.Event().wait()
+"""
+DOWNLOAD = """
+def app(environ, start_response):
+    start_response("200 OK", [])
+    return [bytes(1 << 20)] * 60 if environ["PATH_INFO"] == "/large" else [b"small"]
+"""
+GRPC_SERVER = """
+import concurrent.futures, grpc, os
+methods = {"Get": grpc.unary_unary_rpc_method_handler(lambda request, _: request.upper())}
+handler = grpc.method_handlers_generic_handler("shop.Orders", methods)
+server = grpc.server(concurrent.futures.ThreadPoolExecutor(), [handler])
+server.add_insecure_port("0.0.0.0:" + os.environ["PORT"])
+server.start()
+server.wait_for_termination()
+"""
+GRPC_CLIENT = """
+import grpc, sys
+options = [("grpc.ssl_target_name_override", "rpc.internal"), ("grpc.enable_http_proxy", 0)]
+credentials = grpc.ssl_channel_credentials(sys.argv[2].encode())
+with grpc.secure_channel(sys.argv[1], credentials, options) as channel:
+    print(channel.unary_unary("/shop.Orders/Get")(b"order", timeout=30).decode())
+"""
+
+
+def create(cluster, name, domains, *options, command=()):
+    flags = (f"--name={name}", f"--domains={domains}", "--auto-port", "--update-monitor=1ms")
+    command = command or (PYTHON, "-c", APPLICATION, name)
+    cluster.ctl("service", "create", *flags, *options, "host", *command)
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with lan() as net, single_node(net) as cluster:
+        cluster.ctl("proxy", "enable")
+        create(cluster, "shop", "shop.internal,other.internal", "--replicas=3")
+        cluster.get("https://other.internal")
+        yield cluster
+
+
+def connect(cluster, url=URL):
+    connection = http.client.HTTPConnection(url.removeprefix("https://"))
+    connection.sock = cluster.client().connect(cluster.manager.host.address, url)
+    return contextlib.closing(connection)
+
+
+def fetch(connection, path="/", body=None):
+    connection.request("POST" if body else "GET", path, body)
+    return json.load(connection.getresponse())
+
+
+def curl(cluster, *arguments):
+    target = f"::{cluster.manager.host.address}:"
+    options = ("-q", "-skNm30", "--noproxy", "*", "--connect-to", target)
+    return cluster.outside.enter("curl", *options, *arguments)
+
+
+def output(command):
+    return subprocess.run(command, capture_output=True, text=True, check=False).stdout
+
+
+def example(word):
+    blocks = re.findall(r"```nginx\n(.*?)```", GUIDE.read_text(), re.DOTALL)
+    return next(block for block in blocks if word in block)
+
+
+def test_requests_are_spread_over_reused_connections(cluster):
+    with connect(cluster) as connection:
+        replies = [fetch(connection) for _ in range(300)]
+    shares = Counter(reply["pid"] for reply in replies)
+    assert sorted(shares.values()) == pytest.approx([100] * 3, abs=5)
+    assert len({reply["peer"] for reply in replies}) < 50
+
+
+@pytest.mark.parametrize(
+    ("method", "size"), [("GET", 0), ("DELETE", 0), ("POST", 10), ("PUT", 20 << 20)]
+)
+def test_request_that_was_sent_is_not_repeated(cluster, tmp_path, method, size):
+    with connect(cluster) as connection:
+        for _ in range(3):
+            fetch(connection)
+        connection.request(method, f"/abort?{tmp_path}/seen", bytes(size))
+        assert connection.getresponse().status == 502
+    assert (tmp_path / "seen").read_text().split() == [method]
+
+
+def test_refused_request_goes_to_another_replica(cluster):
+    create(cluster, "deaf", "deaf.internal", "--replicas=2")
+    cluster.get("https://deaf.internal/deafen")
+    with connect(cluster, "https://deaf.internal") as connection:
+        for _ in range(6):
+            assert fetch(connection, body=bytes(1 << 20))["size"] == 1 << 20
+
+
+@pytest.mark.parametrize("version", ["--http1.1", "--http2"])
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        "/stream?text/event-stream;charset=utf-8",
+        "/stream?application/x-ndjson",
+        "/stream?text/plain --data prompt",
+        "/header?X-Accel-Buffering=no",
+    ],
+)
+def test_stream_is_not_delayed(cluster, version, arguments):
+    command = curl(cluster, version, "--compressed", *(URL + arguments).split())
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as client:
+        line = client.stdout.readline()
+        client.kill()
+    assert line == b"data: first\n"
+
+
+def test_response_is_compressed(cluster):
+    headers = send(cluster, URL, Accept_Encoding="gzip").headers
+    assert (headers["Content-Encoding"], headers.get_all("Vary")) == ("gzip", ["Accept-Encoding"])
+
+
+def test_slow_download_does_not_occupy_gunicorns_worker(cluster, tmp_path):
+    require_modules("gunicorn")
+    (tmp_path / "web.py").write_text(DOWNLOAD)
+    command = (PYTHON, "-m", "gunicorn", "web:app")
+    create(cluster, "files", "files.internal", f"--workdir={tmp_path}", command=command)
+    cluster.get("https://files.internal")
+    with connect(cluster, "https://files.internal") as connection:
+        connection.request("GET", "/large")
+        download = connection.getresponse()
+        assert send(cluster, "https://files.internal").text == "small"
+        assert len(download.read()) == 60 << 20
+
+
+def test_paths(cluster, tmp_path):
+    create(cluster, "api", "other.internal/api/,other.internal/private/x,only.internal/v1.0")
+    create(cluster, "docs", "other.internal/api/docs,www.internal=shop.internal,www.internal/a")
+    rules = (
+        "location /private/ { deny all; } location /api/b { proxy_pass http://$swarmd_service; }"
+    )
+    assert include(cluster, tmp_path / "site.conf", rules).returncode == 0
+    cluster.get("https://www.internal/a")
+    cluster.get("https://www.internal/b", 308)
+    cluster.get("https://only.internal/v1.0")
+    cluster.get("https://only.internal/v1x0", 404)
+    cluster.get("https://other.internal/private/x", 403)
+    with connect(cluster, "https://other.internal") as connection:
+        for name, paths in {
+            "shop": ("/", "/apiary", "/API", "/x/api"),
+            "api": ("/api", "/api?a=%2F", "/api/a%2Fb//c", "/api/b", "/api/docs2"),
+            "docs": ("/api/docs", "/api/docs/a"),
+        }.items():
+            for path in paths:
+                reply = fetch(connection, path)
+                assert (reply["name"], reply["path"]) == (name, path)
+    row = cluster.domains()["other.internal/api"]
+    assert (row["Service"], row["Error"]) == ("api", "")
+
+
+def test_http_include_replaces_defaults_and_applies_once(cluster, tmp_path):
+    rules = f"gzip off; add_header X-Own 1; allow {cluster.outside.address}; deny all;"
+    rules += "client_max_body_size 1k; underscores_in_headers on;"
+    assert include(cluster, tmp_path / "http.conf", rules, domain="").returncode == 0
+    wait(lambda: send(cluster, URL, bytes(2000)).status == 413, "the limit")
+    response = output(curl(cluster, "-i", "--compressed", "-HA_B: c", URL))
+    include(cluster, tmp_path / "http.conf", "", domain="")
+    assert response.count("x-own: 1") == response.count('"a_b": "c"') == 1
+    assert "content-encoding" not in response
+
+
+def test_program_can_send_a_file_through_nginx(cluster, tmp_path):
+    include(cluster, tmp_path / "site.conf", "location /file { internal; return 201; }")
+    cluster.get("https://other.internal/header?X-Accel-Redirect=/file", 201)
+
+
+def wait_logged(cluster, log):
+    client, mark = cluster.client(), uuid.uuid4().hex
+
+    def find_line():
+        client.request(cluster.manager.host.address, f"{URL}/{mark}")
+        return log.exists() and re.search(f".*/{mark}.*", log.read_text())
+
+    wait(find_line, f"a line in {log}")
+    return find_line()[0]
+
+
+def test_access_log_is_rotated(cluster):
+    line = wait_logged(cluster, files.ACCESS_LOG)
+    assert line.startswith(f"shop.internal:443 {cluster.outside.address} ")
+    old = files.ACCESS_LOG.with_suffix(".log.1")
+    with files.ACCESS_LOG.open("ab") as log:
+        log.write(b"\n" * files.MAX_LOG_BYTES)
+    wait(lambda: old.exists() and line in old.read_text(), "the rotation")
+    wait_logged(cluster, files.ACCESS_LOG)
+
+
+def test_own_access_log_is_reopened_after_logrotate(cluster, tmp_path):
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
+        (log := Path(directory, "sites.log")).parent.chmod(0o755)
+        include(cluster, tmp_path / "http.conf", f"access_log {log};", domain="")
+        wait_logged(cluster, log)
+        log.rename(f"{log}.1")
+        wait_logged(cluster, log)
+        include(cluster, tmp_path / "http.conf", "", domain="")
+
+
+def test_guides_maintenance_page(cluster, tmp_path):
+    path, page = tmp_path / "site.conf", example("@maintenance")
+    create(cluster, "stopped", "stopped.internal", "--replicas=0")
+    cluster.get("https://stopped.internal", 502)
+    include(cluster, path, page, "stopped.internal")
+    assert cluster.get("https://stopped.internal", 503).text == "<h1>Back soon</h1>"
+    include(cluster, path, page)
+    cluster.get(f"https://other.internal/abort?{tmp_path}/seen", 503)
+    assert "shop" in cluster.get("https://other.internal/502", 502).text
+    include(cluster, path, page + "return 503;")
+    assert cluster.get("https://other.internal/a.png", 503).headers["Content-Type"] == "text/html"
+    include(cluster, path, "")
+
+
+def test_guides_grpc_location(cluster, tmp_path):
+    include(cluster, tmp_path / "site.conf", example("grpc_pass"), "rpc.internal")
+    create(cluster, "rpc", "rpc.internal", command=(sys.executable, "-c", GRPC_SERVER))
+    arguments = (cluster.manager.host.address, cluster.ctl("proxy", "ca"))
+    command = cluster.outside.enter(sys.executable, "-c", GRPC_CLIENT, *arguments)
+    wait(lambda: output(command) == "ORDER\n", "the response")
+
+
+def test_proxy_protocol(cluster):
+    assert "add --trusted-proxy" in cluster.fails("proxy", "enable", "--proxy-protocol")
+    trusted, address = f"--trusted-proxy={cluster.outside.address}", cluster.manager.host.address
+    cluster.ctl("proxy", "enable", "--proxy-protocol", trusted)
+    wait(lambda: "shop" in output(curl(cluster, "--haproxy-protocol", URL)), "the protocol")
+    forged = ("-HX-Forwarded-Proto: https", "http://shop.internal")
+    assert "308" in output(curl(cluster, "--haproxy-protocol", *forged))
+    context = ssl.create_default_context(cadata=cluster.ctl("proxy", "ca"))
+    with cluster.client().connect(address, "http://shop.internal:443") as plain:
+        plain.sendall(f"PROXY TCP4 192.0.2.7 {address} 5000 443\r\n".encode())
+        with contextlib.closing(http.client.HTTPConnection("shop.internal")) as connection:
+            connection.sock = context.wrap_socket(plain, server_hostname="shop.internal")
+            assert fetch(connection)["X-Forwarded-For"] == "192.0.2.7"
+    cluster.ctl("proxy", "enable", "--no-proxy-protocol", "--trusted-proxy=")
+    cluster.get(URL)
+
+
+@pytest.mark.parametrize(
+    ("name", "command", "warning"),
+    [
+        ("long", "update --env-add=A=1 --update-monitor=5s", "1 request after 30s"),
+        ("again", "restart", "1 request after 30s"),
+        ("last", "update --force --update-order=stop-first --update-monitor=5s", "up to"),
+    ],
+)
+def test_command_reports_the_request_that_it_interrupts(cluster, name, command, warning):
+    create(cluster, name, f"{name}.internal")
+    cluster.get(f"https://{name}.internal")
+    with connect(cluster, f"https://{name}.internal") as connection:
+        connection.request("GET", "/stream?text/event-stream")
+        with connection.getresponse() as response:
+            assert response.readline() == b"data: first\n"
+            result = cluster.manager.ctl("service", *command.split(), name)
+    assert f"{name}.1: interrupted {warning}" in " ".join(result.stderr.split())
+
+
+def test_health_path_fails_while_the_node_is_drained(net):
+    with single_node(net) as cluster:
+        cluster.ctl("proxy", "enable")
+        address = cluster.manager.host.address
+        urls = [f"{site}/swarmd-health" for site in (address, f"https://{address}", "node1")]
+        command = curl(cluster, "-w%{http_code} ", *urls)
+        assert output(command).split() == ["ok", "200"] * 3
+        workers = nginx_master(cluster.manager).children()
+        cluster.ctl("node", "update", "--availability=drain", "node1")
+        wait(lambda: output(command).split() == ["drained", "503"] * 3, "the failure")
+        cluster.ctl("node", "update", "--availability=active", "node1")
+        wait(lambda: output(command).split() == ["ok", "200"] * 3, "the recovery")
+        assert set(workers) <= set(nginx_master(cluster.manager).children())

@@ -1,0 +1,91 @@
+"""Render the part of nginx's configuration between a site and the replicas of its service.
+
+A site passes each request to the service's relay, a second server of the same nginx, because one
+server cannot do these two things:
+
+- Buffer a response unless it turns out to be a stream. nginx decides by `X-Accel-Buffering`, which
+  the relay adds. Many clients of streams send no `Accept` header that could decide instead.
+- Repeat only a request that was never sent. The relay makes one attempt, and closes its connection
+  without a response if it sent nothing. The site repeats the request only then.
+"""
+
+from typing import Final
+
+from swarmd.api.protos.proxy_pb2 import Upstream
+from workers.agent.networks.ingress.replica_addresses import list_addresses
+
+_ATTEMPTS: Final = 5
+MAPS: Final = r"""
+    map $request_method:$upstream_http_content_type $swarmd_buffering {
+        default "";
+        "~*:(text/event-stream|multipart/x-mixed-replace)|^POST:text/plain" no;
+        "~*:application/((x-)?ndjson|jsonl|json-seq|grpc-web|connect\+)" no;
+    }
+    # gRPC, in an include file, cannot pass the relay.
+    map $http2:$content_type $swarmd_service {
+        default port-$swarmd_target;
+        "~^h2:application/grpc($|[+;])" 127.0.0.1:$swarmd_target;
+    }
+"""
+_SERVICE: Final = """
+    upstream port-{port} {{ {relay} keepalive 64; }}
+    upstream replicas-{port} {{
+        {replicas}
+        keepalive 64;
+        keepalive_timeout 1s;  # Close before the program does, which takes gunicorn 2 s.
+        keepalive_time 2s;  # A connection stays with its task when the address moves to another.
+    }}
+    server {{
+        listen unix:{port}.sock backlog=4096;
+
+        # The site has applied all limits and settings, including those of the http block.
+        satisfy any;
+        allow all;
+        limit_req_dry_run on;
+        limit_conn_dry_run on;
+        ignore_invalid_headers off;
+        client_max_body_size 0;
+        access_log off;
+        gzip off;
+        proxy_cache off;
+        proxy_intercept_errors off;
+        send_timeout 24d;
+        proxy_read_timeout 24d;
+        proxy_send_timeout 24d;
+        {nginx_headers}
+
+        proxy_set_header Host $http_host;
+        proxy_set_header Upgrade $swarmd_upgrade;
+        proxy_set_header Connection $swarmd_connection;
+        proxy_request_buffering off;
+        proxy_buffering off;
+        proxy_next_upstream off;
+        add_header X-Accel-Buffering $swarmd_buffering;
+        error_page 502 504 = @failed;
+        location / {{ proxy_pass http://replicas-{port}; }}
+        location @failed {{
+            if ($upstream_bytes_sent = 0) {{ return 444; }}
+            add_header X-Accel-Redirect @swarmd_failed always;
+            return 502;
+        }}
+    }}
+"""
+_NGINX_HEADERS: Final = " ".join(
+    f"proxy_ignore_headers X-Accel-{name}; proxy_pass_header X-Accel-{name};"
+    for name in ("Buffering", "Charset", "Expires", "Limit-Rate", "Redirect")
+)
+FORWARD: Final = "proxy_next_upstream error non_idempotent; proxy_pass http://port-{port};"
+
+
+def render(port: int, upstream: Upstream) -> str:
+    addresses = list_addresses(upstream.replicas, affinity=upstream.affinity)
+    if not (upstream.replicas or upstream.affinity):
+        addresses = ["127.0.0.1"] * _ATTEMPTS  # A leader of 0.5.0 does not send the number.
+    replicas = [f"server {address}:{port} fail_timeout=1s;" for address in addresses]
+    backup = f"server 127.0.0.1:{port} max_fails=0 backup;"
+    return _SERVICE.format(
+        port=port,
+        relay=" ".join([f"server unix:{port}.sock max_fails=0;"] * _ATTEMPTS),
+        replicas=" ".join([*replicas, "hash $http_x_real_ip;" if upstream.affinity else backup]),
+        nginx_headers=_NGINX_HEADERS,
+    )
