@@ -790,6 +790,7 @@ class GetPreviewResponse(_message.Message):
     DATA_NOTICES_FIELD_NUMBER: _builtins.int
     WARNINGS_FIELD_NUMBER: _builtins.int
     NEW_DATA_FIELD_NUMBER: _builtins.int
+    ALSO_CHANGED_IDS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def outdated_task_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The running tasks that do not match the new specs."""
@@ -804,6 +805,10 @@ class GetPreviewResponse(_message.Message):
 
     @_builtins.property
     def new_data(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def also_changed_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The services that change only because their .env secrets get another format."""
+
     def __init__(
         self,
         *,
@@ -811,10 +816,11 @@ class GetPreviewResponse(_message.Message):
         data_notices: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         warnings: _abc.Iterable[_builtins.str] | None = ...,
         new_data: _abc.Iterable[_builtins.str] | None = ...,
+        also_changed_ids: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["data_notices", b"data_notices", "new_data", b"new_data", "outdated_task_ids", b"outdated_task_ids", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also_changed_ids", b"also_changed_ids", "data_notices", b"data_notices", "new_data", b"new_data", "outdated_task_ids", b"outdated_task_ids", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

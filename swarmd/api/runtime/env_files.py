@@ -1,15 +1,18 @@
 """Environment files, in the formats of systemd's `EnvironmentFile=` and of Compose's `.env`.
 
-No shell is involved: `$` and `&` in a value are ordinary characters, and so are quotes after the
-first unquoted character. The formats disagree about backslashes and about `#` after a value.
+No shell is involved: `&` in a value is an ordinary character, and so are quotes after the first
+unquoted character. The formats disagree about backslashes, `${NAME}` and `#` after a value.
 """
 
 import glob
 import os
 import re
-from collections.abc import Iterable
+import textwrap
+from collections import ChainMap
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
+from swarmd.api.runtime.expansion import Expander, unescape
 from swarmd.errors import InvalidArgumentError
 from swarmd.logs import fields, get_logger
 from swarmd.system import trusted_paths
@@ -23,6 +26,7 @@ MAX_VARIABLE_BYTES: Final = (128 << 10) - 1
 """The limit of Linux for one `NAME=value` string."""
 DOTENV_NAME: Final = r"[A-Za-z_][A-Za-z0-9_.-]*"
 
+_MAX_NAMES_CHARS: Final = 2000
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _QUOTED: Final = r"""(?:'(?P<single>[^']*)'?|"(?P<double>(?:[^"\\]|\\.?)*)"?)[ \t]*"""
 _QUOTED_PART: Final = re.compile(_QUOTED, re.DOTALL)
@@ -38,18 +42,21 @@ _BARE_ESCAPE: Final = re.compile(r"\\(?:\n|\Z|(.))")
 _QUOTED_ESCAPE: Final = re.compile(r'\\(?:\n|\Z|(["\\`$]))')
 _NOT_TEXT: Final = re.compile("[\udc80-\udcff]")
 _DOTENV_LINE: Final = re.compile(
-    rf"""
+    r"""
     [ \t]*+
-    (?: (?:export[ \t]++)? (?P<name>{DOTENV_NAME}) [ \t]*+ =
-        (?: [ \t]*+ (?: '(?P<single>[^']*+)' | "(?P<double>(?:[^"\\]|\\.)*+)" )
+    (?: (?:export[ \t]++)? (?P<name>[A-Za-z0-9_][A-Za-z0-9_.-]*+) [ \t]*+
+      (?P<assignment> =
+        (?: [ \t]*+
+            (?: '(?P<single>[^']*+)'  # comes first, so that a value can end with a backslash
+              | '(?P<escaped>(?:[^'\\]|\\.)*+)'
+              | "(?P<double>(?:[^"\\]|\\.)*+)" )
           | (?![ \t]*+['"]) (?P<bare>(?:[^ \t\n]|[ \t]++[^ \t\n\#])*+) )
+      )?
     )?
     [ \t]*+ (?:\#[^\n]*+)? (?:\n|\Z)
     """,
     re.DOTALL | re.VERBOSE,
 )
-_DOTENV_ESCAPE: Final = re.compile(r'\\([nrt"\\$])')
-_CONTROL_CHARACTERS: Final = {"n": "\n", "r": "\r", "t": "\t"}
 
 
 def parse(data: bytes, path: str = "environment file") -> dict[str, str]:
@@ -82,27 +89,87 @@ def parse(data: bytes, path: str = "environment file") -> dict[str, str]:
     return variables
 
 
-def parse_dotenv(data: bytes, source: str) -> dict[str, str]:
+def parse_dotenv(data: bytes, source: str, *, expand: bool = False) -> dict[str, str]:
     """Return the variables of a `.env` file, or raise InvalidArgumentError for an invalid line.
 
-    Errors quote nothing, because even an apparent name may be part of a multi-line password.
+    With `expand`, a value can use the earlier names of the file. Errors quote nothing, because even
+    an apparent name may be part of a multi-line password.
     """
+    variables: dict[str, str] = {}
+    _assign(data, source, variables, Expander(variables) if expand else None)
+    return variables
+
+
+def merge_dotenv(
+    files: Iterable[tuple[str, bytes]],
+    environment: Mapping[str, str],
+    warn: Callable[[str], object],
+) -> dict[str, str]:
+    """Return the variables of a user's `.env` files, or raise InvalidArgumentError.
+
+    As in Compose, `${NAME}` comes from the environment or else an earlier line, or it is empty.
+    """
+    variables: dict[str, str] = {}
+    for source, data in files:
+        unset: set[str] = set()
+        _assign(data, source, variables, Expander(ChainMap({**environment}, variables), unset.add))
+        for name in sorted(unset):
+            warn(f"{source}: {name} is not set: using an empty string")
+    return variables
+
+
+def describe_expansion(source: str, names: Iterable[str]) -> str:
+    """Return the warning for variables that are expanded for the first time."""
+    text = textwrap.shorten(", ".join(sorted(names)), _MAX_NAMES_CHARS)
+    return (
+        f"${{NAME}} in {source} is now expanded, which changes {text};"
+        " to keep a value, put it in single quotes"
+    )
+
+
+def has_old_syntax(data: bytes) -> bool:
+    """Return whether 0.5.0 accepts every line of a `.env` file."""
+    try:
+        return all(
+            line["assignment"] and not (line["escaped"] or line["name"][0].isdigit())
+            for _, line in _dotenv_lines(data, "")
+        )
+    except InvalidArgumentError:
+        return False
+
+
+def _dotenv_lines(data: bytes, source: str) -> Iterator[tuple[str, re.Match[str]]]:
+    """Yield the location and parts of each line that has a name."""
     text = re.sub("\r\n?", "\n", decode(data, source))
-    variables, position, number = {}, 0, 1
+    position, number = 0, 1
     while position < len(text):
         if (line := _DOTENV_LINE.match(text, position)) is None:
             raise InvalidArgumentError(
                 f"{source}, line {number}: expected NAME=value or a comment; enclose a value that"
                 " spans lines or starts with a quote in matching quotes"
             )
-        if name := line["name"]:
-            value = line["single"] or (line["bare"] or "").lstrip(" \t")
-            if line["double"]:
-                value = _DOTENV_ESCAPE.sub(_unescape, line["double"])
-            check_size(name, value, f"{source}, line {number}")
-            variables[name] = value
+        if line["name"]:
+            yield f"{source}, line {number}", line
         position, number = line.end(), number + line[0].count("\n")
-    return variables
+
+
+def _assign(data: bytes, source: str, variables: dict[str, str], expander: Expander | None) -> None:
+    for location, line in _dotenv_lines(data, source):
+        if line["assignment"]:
+            try:
+                value = _dotenv_value(line, expander)
+            except InvalidArgumentError as error:
+                raise InvalidArgumentError(f"{location}: {error}") from error
+            check_size(line["name"], value, location)
+            variables[line["name"]] = value
+
+
+def _dotenv_value(line: re.Match[str], expander: Expander | None) -> str:
+    if text := line["double"]:
+        return expander.expand(text, is_quoted=True) if expander else unescape(text)
+    if text := (line["bare"] or "").lstrip(" \t"):
+        return expander.expand(text, is_quoted=False) if expander else text
+    return line["single"] or (line["escaped"] or "").replace("\\'", "'")
 
 
 def decode(data: bytes, source: str) -> str:
@@ -118,7 +185,7 @@ def decode(data: bytes, source: str) -> str:
 
 def check_size(name: str, value: str, source: str) -> None:
     """Raise InvalidArgumentError if a program cannot be started with this variable."""
-    if len(f"{name}={value}".encode()) > MAX_VARIABLE_BYTES:
+    if len(f"{name}={value}".encode(errors="surrogateescape")) > MAX_VARIABLE_BYTES:
         raise InvalidArgumentError(
             f"{source}: a variable cannot exceed {MAX_VARIABLE_BYTES} bytes, including its name;"
             " pass the value as a file"
@@ -156,10 +223,6 @@ def _read(path: str) -> bytes:
     if len(data) > MAX_FILE_BYTES:
         raise InvalidArgumentError(f"{path} is larger than {MAX_FILE_BYTES} bytes")
     return data
-
-
-def _unescape(escape: re.Match[str]) -> str:
-    return _CONTROL_CHARACTERS.get(escape[1], escape[1])
 
 
 def _unquote(part: re.Match[str]) -> str:

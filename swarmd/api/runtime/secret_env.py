@@ -3,6 +3,9 @@
 The options `secret_env` and `secret_env_file` name the secrets. For each name, the spec also has an
 ordinary secret reference with a reserved target, so versions, rollbacks, access checks and delivery
 work as they do for files. Only that reference selects the secret.
+
+The reference's owner is the version of the `.env` format, so every task and revision keeps its own.
+Format 1 is that of 0.5.0. Format 2 expands `${NAME}`, and accepts more kinds of lines.
 """
 
 import re
@@ -45,6 +48,32 @@ def references(container: api.ContainerSpec) -> dict[str, api.SecretReference]:
     }
 
 
+def env_file_references(spec: api.ServiceSpec) -> dict[str, api.SecretReference]:
+    """Return the references to the secrets in `.env` format, by their name in the option."""
+    by_name, files = references(spec.task.container), options.of_service(spec).secret_env_file
+    return {name: by_name[name] for name in files if name in by_name}
+
+
+def expands(reference: api.SecretReference) -> bool:
+    """Return whether the secret is read in format 2."""
+    return reference.file.uid == options.ENV_FORMAT_2_OWNER
+
+
+def set_format(reference: api.SecretReference, *, expands: bool) -> None:
+    """Select format 2, or else format 1, in which the client may have chosen any other owner."""
+    if expands:
+        reference.file.uid = options.ENV_FORMAT_2_OWNER
+    elif reference.file.uid == options.ENV_FORMAT_2_OWNER:
+        reference.file.uid = _OWNER
+
+
+def keep_formats(spec: api.ServiceSpec, stored: api.ServiceSpec) -> None:
+    """Copy the formats that the manager has chosen, so that they do not appear as a change."""
+    new, old = env_file_references(spec), env_file_references(stored)
+    for name in new.keys() & old.keys():
+        set_format(new[name], expands=expands(old[name]))
+
+
 def file_references(container: api.ContainerSpec) -> list[api.SecretReference]:
     """Return the references to the secrets that the task receives as files."""
     return [reference for reference in container.secrets if not is_variable(reference)]
@@ -66,7 +95,8 @@ def resolve(values: ServiceOptions, container: api.ContainerSpec, read: Read) ->
         )
     variables: dict[str, str] = {}
     for name in values.secret_env_file:
-        variables |= env_files.parse_dotenv(read(by_name[name]), f"secret {name}")
+        data, expand = read(by_name[name]), expands(by_name[name])
+        variables |= env_files.parse_dotenv(data, f"secret {name}", expand=expand)
     for entry in container.env:
         variables.pop(entry.partition("=")[0], None)
     for variable, name in values.secret_env:
@@ -84,9 +114,16 @@ def check_spec(
 
     A template is checked only by the node that expands it.
     """
+    known_variables(spec, find)
+
+
+def known_variables(
+    spec: api.ServiceSpec, find: Callable[[api.SecretReference], api.SecretSpec]
+) -> dict[str, str]:
+    """Return the result of `resolve`, treating templates as empty."""
 
     def read(reference: api.SecretReference) -> bytes:
         secret = find(reference)
         return b"" if secret.HasField("templating") else secret.data
 
-    resolve(options.of_service(spec), spec.task.container, read)
+    return resolve(options.of_service(spec), spec.task.container, read)

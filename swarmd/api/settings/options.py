@@ -1071,6 +1071,13 @@ _DOMAIN_PATH: Final = replace(
 _OWN_MOUNTS: Final = replace(
     OPTIONS["sandbox"], label="a read-only root, bind mount or tmpfs for a host process"
 )
+ENV_FORMAT_2: Final = replace(
+    OPTIONS["secret_env_file"],
+    label="the .env syntax in swarmd.secret-env-file",
+    feature="service.secret-env-format",
+)
+ENV_FORMAT_2_OWNER: Final = "requires-swarmd-0.6"
+"""The owner in the reference to a secret that is read in that format; see `secret_env`."""
 DEFAULTS: Final[Mapping[str, Any]] = {
     name: option.default_value for name, option in OPTIONS.items()
 }
@@ -1187,7 +1194,12 @@ def with_features(values: ServiceOptions, container: api.ContainerSpec) -> list[
         used.append(_DOMAIN_PATH)
     if has_own_mounts(container):
         used.append(_OWN_MOUNTS)
-    return used
+    return used + _env_format(values, container)
+
+
+def _env_format(values: ServiceOptions, container: api.ContainerSpec) -> list[Option]:
+    owners = (reference.file.uid for reference in container.secrets)
+    return [ENV_FORMAT_2] if values.secret_env_file and ENV_FORMAT_2_OWNER in owners else []
 
 
 def has_own_mounts(container: api.ContainerSpec) -> bool:
@@ -1202,6 +1214,7 @@ def node_requirements(task: api.Task) -> list[Option]:
     required = [OPTIONS["node_loss"]] if values.node_loss is NodeLoss.AT_MOST_ONE else []
     required += [option for option in values.used if option.name in _ANY_ENGINE]
     container = task.spec.container
+    required += _env_format(values, container)
     used = with_features(values, container) if images.is_host(container.image) else []
     return required + [
         option for option in used if option.scope is Scope.PROCESS or option.name == "data_from"

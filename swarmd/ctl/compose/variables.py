@@ -17,13 +17,13 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from swarmd import masking
+from swarmd.api.runtime.expansion import MAX_DEPTH, uses_operand
 from swarmd.ctl.compose.errors import ComposeError, KeyPath
 
 _NAME: Final = "[_a-zA-Z][_a-zA-Z0-9]*"
 _VARIABLE: Final = re.compile(rf"\$(?:(\$)|({_NAME})|\{{({_NAME})(?:\}}|(:?[-?+])))?", re.ASCII)
 _BRACE: Final = re.compile(r"\$\{|\}")
 _QUOTED: Final = re.compile(r"""(?<!\w)(['"])((?:\\.|[^\\])*?)\1""")
-_MAX_DEPTH: Final = 16
 
 
 Unset = list[tuple[str, KeyPath]]
@@ -76,7 +76,7 @@ def substitute(
             raise ComposeError(f"{reason}; write $$ for a literal $", key_path)
         if escaped:
             parts.append("$")
-        elif _uses_operand(operator, environment.get(name)):
+        elif uses_operand(operator, environment.get(name)):
             if "${" in operand:
                 operand = substitute(operand, environment, unset, key_path)
             if operator.endswith("?"):
@@ -123,14 +123,6 @@ def _find_closing_brace(text: str, start: int, key_path: KeyPath) -> int:
         depth += 1 if brace[0] == "${" else -1
         if not depth:
             return brace.start()
-        if depth > _MAX_DEPTH:
-            raise ComposeError(f"variables are nested more than {_MAX_DEPTH} deep", key_path)
+        if depth > MAX_DEPTH:
+            raise ComposeError(f"variables are nested more than {MAX_DEPTH} deep", key_path)
     return len(text)
-
-
-def _uses_operand(operator: str | None, value: str | None) -> bool:
-    """Return whether the text after the operator replaces the variable's value."""
-    if not operator:
-        return False
-    is_missing = not value if operator.startswith(":") else value is None
-    return is_missing != operator.endswith("+")

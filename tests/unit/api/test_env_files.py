@@ -139,7 +139,7 @@ def test_dotenv_value(data, value):
 @pytest.mark.parametrize(
     "line",
     [
-        *(b"hush", b"hush: 1", b"1hush=1", b"A='hush", b'A="hush\\"', b'A="a" hush'),
+        *(b"hush hush", b"hush: 1", b"-hush=1", b"A='hush", b'A="hush\\"', b'A="a" hush'),
         *(b"A=hush\0", b"A=hush\xff"),
         pytest.param(b"A=hush" + b"x" * (env_files.MAX_VARIABLE_BYTES - 5), id="large"),
     ],
@@ -166,3 +166,41 @@ def test_dotenv_returns_generated_values():
             text += f"{name}={rng.choice(forms)}" + rng.choice(["\n", " \n", ' # "\n'])
         data = text.replace("\n", rng.choice(["\n", "\r\n"])).encode()
         assert variables == env_files.parse_dotenv(data, "app"), data
+
+
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [
+        ("a${2B}c", "abc"),
+        ('"${2B}\\n\\${2B}\\\\${2B}"', "b\n${2B}\\b"),
+        ("'${2B}'", "${2B}"),
+        ('"${RAW}"', "${2B}\\n"),
+        ("$${2B}", "${2B}"),
+        ("${E:-1}${E-2}${U-3}${2B:-4}${E:+5}${E+6}${U+7}${2B:?8}", "13b6b"),
+        ('${U:-{"a":${U:-${2B}}}}', '{"a":b}'),
+        (r"'it\'s'", "it's"),
+        ("'C:\\'", "C:\\"),
+        *((text, text) for text in ("${PATH}${LATER}${U:?x}", "$2B$$E$", "${}${E!}${E:-${E")),
+    ],
+)
+def test_secret_expands_only_its_earlier_names(text, value):
+    data = f"2B=b\n2B\nU\nE=\nRAW='${{2B}}\\n'\nA={text}\nLATER=''".encode()
+    assert value == env_files.parse_dotenv(data, "app", expand=True)["A"]
+
+
+@pytest.mark.parametrize(
+    "data",
+    [b"A=" + b"${U:-" * 999 + b"}" * 999, b"A=" + b"x" * 99_999 + b"\nB=${A}" * 999],
+    ids=["depth", "size"],
+)
+def test_expansion_is_limited(data):
+    with pytest.raises(InvalidArgumentError, match=r"^app, line \d+: variables .* more than"):
+        env_files.parse_dotenv(data, "app", expand=True)
+
+
+def test_files_of_a_user_expand_the_environment_and_earlier_files():
+    files, warnings = [("1", b"A=a\nB=b"), ("2", b"C=${A}${B}${U}")], []
+    assert "ashell" == env_files.merge_dotenv(files, {"B": "shell"}, warnings.append)["C"]
+    assert ["2: U is not set: using an empty string"] == warnings
+    with pytest.raises(InvalidArgumentError, match="1, line 1: the variable U must be set"):
+        env_files.merge_dotenv([("1", b"A=${U:?}")], {}, warnings.append)

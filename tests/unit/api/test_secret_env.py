@@ -78,3 +78,11 @@ def test_values_to_mask_are_unknown_without_the_secret_or_for_a_template():
     assert ["one", "two"] == dependencies.secret_values(task)
     dependencies.secrets["a"].spec.templating.name = "golang"
     assert dependencies.secret_values(task) is None
+
+
+def test_build_depends_on_the_format_of_its_secret():
+    build = "artifact: 'https://example.com/a', artifact_setup: make, artifact_setup_env: A"
+    spec = service(f"{build}, secret_env_file: a")
+    before = artifacts.of_service(spec).name
+    secret_env.set_format(spec.task.container.secrets[0], expands=True)
+    assert before != artifacts.of_service(spec).name

@@ -11,7 +11,7 @@ from swarmd.api import services, tasks
 from swarmd.api.protos.revisions_pb2 import GetPreviewRequest, GetPreviewResponse, RevisionNote
 from swarmd.errors import InvalidArgumentError, SwarmError
 from swarmd.store import Store, WriteTx, by
-from workers.manager.control import domain_checks, service_writes
+from workers.manager.control import domain_checks, env_formats, service_writes
 from workers.manager.control.service_checks import check_service_spec
 from workers.manager.history.stack_history import stack_of
 from workers.manager.placement import local_data
@@ -35,6 +35,7 @@ async def find_outdated_tasks(
         for service_id in request.removed_service_ids:
             tx.services.delete(service_id)
         for spec in request.specs:
+            _select_env_formats(tx, spec, response)
             try:
                 outdated.update(_try_spec(tx, spec, note, rng))
             except SwarmError as error:
@@ -62,6 +63,14 @@ def _check_data(tx: WriteTx, request: GetPreviewRequest, origin: api.Service.Ori
     return data
 
 
+def _select_env_formats(tx: WriteTx, spec: api.ServiceSpec, response: GetPreviewResponse) -> None:
+    old = next(iter(tx.services.find(by.name(spec.annotations.name))), None)
+    was_same = old is not None and old.spec == spec
+    response.warnings.extend(env_formats.select_for_deployment(tx, spec, old))
+    if old is not None and was_same and old.spec != spec:
+        response.also_changed_ids.append(old.id)
+
+
 def _try_spec(
     tx: WriteTx, spec: api.ServiceSpec, note: RevisionNote, rng: Random
 ) -> dict[str, str]:
@@ -73,6 +82,8 @@ def _try_spec(
     old = next(iter(tx.services.find(by.name(name))), None)
     if old is None or stack_of(old.spec) != stack_of(spec):
         service_writes.recreate(tx, spec, note, rng)
+        return {}
+    if spec == old.spec:
         return {}
     check_service_spec(spec)
     service = service_writes.set_spec(tx, old, spec, note)

@@ -30,6 +30,7 @@ from workers.manager.access import restores
 from workers.manager.access.permissions import Permissions
 from workers.manager.control import (
     canary_rules,
+    env_formats,
     spec_checks,
 )
 from workers.manager.control.handlers import Context
@@ -165,6 +166,7 @@ def set_spec(
 
 def start_canary(tx: WriteTx, request: StartCanaryRequest, note: RevisionNote) -> api.Service:
     """Replace a service's spec, but limit the update to some of its replicas."""
+    env_formats.select_for_new_secrets(tx, request.spec, request.service_id)
     old, service = _begin_update(tx, request.service_id, request.spec, note)
     if request.service_version != old.meta.version:
         raise OutOfSequenceError

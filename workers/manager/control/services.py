@@ -9,7 +9,7 @@ from swarmd.api.jobs import runs
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.api.releases import canaries, canary_health
 from swarmd.store import ReadTx, by
-from workers.manager.control import filters, service_writes
+from workers.manager.control import env_formats, filters, service_writes
 from workers.manager.control.handlers import Context, Handlers, invalid_argument
 from workers.manager.control.service_checks import (
     check_service_spec,
@@ -24,6 +24,7 @@ class Services(Handlers):
     ) -> api.CreateServiceResponse:
         if not request.HasField("spec"):
             raise invalid_argument()
+        env_formats.select_for_new_secrets(self._store.view(), request.spec)
         service = service_writes.new_service(request.spec, self._clock.now(), self._rng)
         service.origin.CopyFrom(service_writes.get_origin(self._store.view(), context))
         created = await self._store.update(
@@ -79,6 +80,7 @@ class Services(Handlers):
         if not request.HasField("spec"):
             raise invalid_argument()
         check_service_spec(request.spec)
+        env_formats.select_for_new_secrets(self._store.view(), request.spec, request.service_id)
         cause = RevisionNote.ROLLBACK if request.rollback else RevisionNote.UPDATE
         note = service_writes.new_note(self._store.view(), cause, context, self._clock.now())
         update = partial(service_writes.update, request=request, note=note)

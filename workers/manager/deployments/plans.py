@@ -21,7 +21,7 @@ from swarmd.api.releases import canaries, deployments, payload_versions
 from swarmd.api.runtime import replica_data
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, WriteTx, by
-from workers.manager.control import domain_checks, names, payloads, restore
+from workers.manager.control import domain_checks, env_formats, names, payloads, restore
 from workers.manager.deployments import changes, operations, outcomes, rotation_checks, statuses
 from workers.manager.history import recording, secret_rotation, service_history, stack_history
 from workers.manager.orchestrators import manual_starts
@@ -165,6 +165,7 @@ class Plan:
         )
         self.specs, notes = manual_changes.merge(self.specs, existing, stack_tasks)
         deployment.warnings.extend(notes)
+        self._select_env_formats(existing)
         self._check_data(list(existing.values()))
         if existing:
             self._take_checkpoint(existing)
@@ -185,6 +186,13 @@ class Plan:
                 )
         deployment.rollback_on_failure = request.rollback_on_failure
         self._protect(self._running_migrations())
+
+    def _select_env_formats(self, existing: dict[str, api.Service]) -> None:
+        for name, spec in self.specs.items():
+            warnings = env_formats.select_for_deployment(
+                self.tx, spec, existing.get(name), self.deployment.created_id
+            )
+            self.deployment.warnings.extend(warnings)
 
     def _check_data(self, existing: list[api.Service]) -> None:
         specs, origin = self.specs.values(), self.deployment.origin
@@ -353,6 +361,7 @@ class Plan:
             deployment.is_certificate = bool(tx.services.find(by.certificate(deployment.subject)))
             self._retire(latest, created)
         table.create(created)
+        self._select_env_formats(users)
 
     def _retire(self, latest: api.Secret, created: api.Secret) -> None:
         digest = hashlib.sha256(created.spec.data).digest()

@@ -9,6 +9,7 @@ from swarmd.api.lifecycle import dependencies
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import StackHistory, StackRevision
 from swarmd.api.releases import payload_versions, revisions
+from swarmd.api.runtime import secret_env
 from swarmd.errors import FailedPreconditionError
 from swarmd.store import ReadTx, by
 from workers.manager.history import migrations, service_history, stack_history
@@ -83,4 +84,7 @@ def _specs(
         if found := service_history.find(tx, member.service_id, member.revision):
             specs[name].CopyFrom(found.spec)
             payload_versions.update_references(specs[name], kind, version_ids, api.Secret())
+            for reference in specs[name].task.container.secrets:
+                if not reference.secret_id:
+                    secret_env.set_format(reference, expands=False)
     return specs

@@ -18,6 +18,7 @@ from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackRevisio
 from swarmd.api.releases import revisions
 from swarmd.api.replicas import releases
 from swarmd.api.replicas.releases import has_release
+from swarmd.api.runtime import secret_env
 from swarmd.api.settings import options
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.history import recording, records, service_history, stack_history
@@ -193,4 +194,5 @@ def _without_secret_versions(spec: api.ServiceSpec) -> api.ServiceSpec:
     result = stopping.started(spec)
     for reference in result.task.container.secrets:
         reference.secret_id = reference.secret_name = ""
+        secret_env.set_format(reference, expands=False)
     return result

@@ -9,6 +9,7 @@ from swarmd import api
 from swarmd.api import labels, tasks
 from swarmd.api.protos.revisions_pb2 import GetSecretMatchResponse, Revision, StackHistory
 from swarmd.api.releases import payload_versions
+from swarmd.api.runtime import secret_env
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.history import recording, service_history, stack_history
 
@@ -49,6 +50,8 @@ def keep(tx: ReadTx, revision: Revision, current: Secrets) -> Revision:
     for reference in (item for item in references if item.secret_id not in current):
         if later := payload_versions.successor(reference.secret_name, current.values()):
             reference.secret_id, reference.secret_name = later.id, later.spec.annotations.name
+            if reference in secret_env.env_file_references(result.spec).values():
+                secret_env.set_format(reference, expands=_was_expanded(tx, revision, later.id))
     service = tx.services.get(revision.service_id)
     # A task that has the service's spec version counts as up to date, whatever its secrets are.
     if service is not None and any(
@@ -57,6 +60,16 @@ def keep(tx: ReadTx, revision: Revision, current: Secrets) -> Revision:
     ):
         result.spec_version.CopyFrom(service.meta.version)
     return result
+
+
+def _was_expanded(tx: ReadTx, revision: Revision, secret_id: str) -> bool:
+    """Return whether the secret last worked in format 2 in this service, or else in another."""
+    service = tx.services.get(revision.service_id)
+    history = service_history.read(tx, service) if service else []
+    specs = [item.spec for item in reversed(history) if not item.failed]
+    specs += (user.spec for user in tx.services.find(by.referenced_secret(secret_id)))
+    used = (item for spec in specs for item in secret_env.env_file_references(spec).values())
+    return next((secret_env.expands(item) for item in used if item.secret_id == secret_id), False)
 
 
 def describe(tx: ReadTx, service: api.Service, restored: Revision | None) -> list[str]:

@@ -22,7 +22,7 @@ from swarmd.api.protos.revisions_pb2 import GetSecretMatchRequest
 from swarmd.api.releases import canaries
 from swarmd.api.releases.equivalence import keep_stored_form
 from swarmd.api.releases.payload_versions import base_name, next_version
-from swarmd.api.runtime import confinement, replica_data
+from swarmd.api.runtime import confinement, replica_data, secret_env
 from swarmd.api.settings import option_support, service_warnings
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.artifacts import pin_artifacts
@@ -342,6 +342,7 @@ def desired_spec(
     domains.mark(desired)
     replica_data.mark(desired)
     if current is not None:
+        secret_env.keep_formats(desired, current.spec)
         desired.task.force_update = current.spec.task.force_update
         if current.spec.task.container.HasField("pull_options"):
             old = current.spec.task.container.pull_options

@@ -48,7 +48,9 @@ async def describe_deployment(
     changed = [
         spec
         for name, spec in desired.items()
-        if name not in existing or existing[name].spec != spec
+        if name not in existing
+        or existing[name].spec != spec
+        or secret_env.env_file_references(spec)
     ]
     request = messages.GetPreviewRequest(
         specs=changed,
@@ -68,7 +70,7 @@ async def describe_deployment(
                 f"Would create service {name}",
                 *_diff(_blank(spec), spec, network_names, stack),
             ]
-        elif current.spec == spec:
+        elif current.spec == spec and current.id not in preview.also_changed_ids:
             lines.append(f"Unchanged service {name}")
         else:
             replaced = [
@@ -182,6 +184,7 @@ def _only_reloads(old: api.ServiceSpec, new: api.ServiceSpec) -> bool:
     before, after = (api.ServiceSpec(task=spec.task, endpoint=spec.endpoint) for spec in (old, new))
     return (
         reloads.is_configured(new)
+        and old != new  # Otherwise the manager changes the format of a secret.
         and secret_env.references(old.task.container) == secret_env.references(new.task.container)
         and options.task_settings(old) == options.task_settings(new)
         and all(

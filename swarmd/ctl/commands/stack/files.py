@@ -13,14 +13,14 @@ import click
 from swarmd.api import labels
 from swarmd.api.networks import NODES
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
-from swarmd.api.runtime import env_files, host_tasks, images
+from swarmd.api.runtime import host_tasks, images
 from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.image_digests import RESOLVE_IMAGE_ENV
 from swarmd.ctl.client.references import find_registry_auth
 from swarmd.ctl.client.resolve import list_all, list_stack_objects
-from swarmd.ctl.commands.stack import attempts, limited, rollout
+from swarmd.ctl.commands.stack import attempts, file_variables, limited, rollout
 from swarmd.ctl.commands.stack.deploy import (
     DeploySettings,
 )
@@ -163,12 +163,13 @@ async def deploy(
         empty_data=empty_data,
         rollback_on_failure=rollback_on_failure,
     )
+    variables = await asyncio.to_thread(file_variables.read, env_paths)
+    _warn(*variables.warnings)
     if path := await asyncio.to_thread(detection.find_file, control.settings, files):
         from swarmd.ctl.supervisord.deploy import deploy_file  # noqa: PLC0415 - slow to import
 
-        variables = await asyncio.to_thread(_read_env_files, env_paths)
-        return await deploy_file(control, path, variables, request, options, dry_run=dry_run)
-    context = await asyncio.to_thread(_load_context, files, env_paths)
+        return await deploy_file(control, path, variables.values, request, options, dry_run=dry_run)
+    context = await asyncio.to_thread(_load_context, files, variables.values)
     members = await wait_for_reports(lambda: list_all(control, "node"))
     networks = await list_all(control, "network")
     context = with_cluster_networks(context, members, networks)
@@ -177,11 +178,11 @@ async def deploy(
         specs = {key.removeprefix(f"{name}_"): service.spec for key, service in current.items()}
         context = replace(context, deployed=specs)
     desired = await asyncio.to_thread(_read_stack, name, files, context)
-    for notice in (*desired.notices, *excluded_node_warnings(desired, members, networks)):
-        click.echo(f"warning: {printable(notice)}", err=True)
+    _warn(*desired.notices, *excluded_node_warnings(desired, members, networks))
     credentials = await _find_credentials(desired) if with_registry_auth else {}
     settings = DeploySettings(prune, credentials, resolve_image, empty_data=empty_data)
     settings = await limited.check(control, desired, settings)
+    _warn(*await file_variables.change_warnings(control, desired, variables))
     request.directory = source_directory(files)
     if dry_run:
         return await rollout.preview(control, desired, settings, members)
@@ -196,7 +197,8 @@ def source_directory(files: Sequence[str]) -> str:
 
 def declared_name(files: list[str], env_paths: Sequence[str]) -> str:
     """Return the top-level `name` of the files, or ""."""
-    return str(_read_project(files, _load_context(files, env_paths)).value.get("name", ""))
+    context = _load_context(files, file_variables.read(env_paths).values)
+    return str(_read_project(files, context).value.get("name", ""))
 
 
 async def _find_credentials(desired: Stack) -> dict[str, str]:
@@ -219,26 +221,17 @@ def _read_stack(name: str, files: list[str], context: LoadContext) -> Stack:
     return desired
 
 
-def _load_context(files: list[str], env_paths: Sequence[str]) -> LoadContext:
+def _load_context(files: list[str], variables: dict[str, str]) -> LoadContext:
     """Create a context based in the first file's directory, or the current one for stdin."""
     if not files:
         raise click.BadParameter("the file name is empty", param_hint="--compose-file")
     directory = Path.cwd() if files[0] == _STDIN else Path(files[0]).absolute().parent
-    return LoadContext(directory, _read_env_files(env_paths) | dict(os.environ), read_file)
+    return LoadContext(directory, variables | dict(os.environ), read_file)
 
 
-def _read_env_files(paths: Sequence[str]) -> dict[str, str]:
-    return {name: value for path in paths for name, value in _read_env_file(path).items()}
-
-
-def _read_env_file(path: str) -> dict[str, str]:
-    try:
-        data = read_file(Path(path))
-    except OSError as error:
-        raise SwarmError(f"cannot read --env-file {path}: {error.strerror}") from error
-    if len(data) > MAX_FILE_BYTES:
-        raise InvalidArgumentError(f"--env-file {path} is larger than {MAX_FILE_BYTES} bytes")
-    return env_files.parse_dotenv(data, path)
+def _warn(*notices: str) -> None:
+    for notice in notices:
+        click.echo(f"warning: {printable(notice)}", err=True)
 
 
 def _read_project(files: list[str], context: LoadContext, *, interpolate: bool = True) -> Project:
@@ -274,12 +267,12 @@ def config(
     """Print the merged Compose files with variables substituted"""
     names = flatten(files)
     try:
-        context = _load_context(names, env_paths)
+        variables = file_variables.read(env_paths)
+        context = _load_context(names, variables.values)
         project = _read_project(names, context, interpolate=not skip_interpolation)
     except SwarmError as error:
         raise click.ClickException(str(error)) from error
-    for notice in project.notices:
-        click.echo(f"warning: {notice}", err=True)
+    _warn(*variables.warnings, *project.notices)
     value = {key: item for key, item in project.value.items() if key != "name"}  # as in Docker
     if context.directory != Path.cwd() and not skip_interpolation:
         value = with_absolute_paths(value, context)

@@ -24,7 +24,7 @@ def test_override_file_merges_variables():
     [
         (FILE, {}, "secrets.a.environment: the variable VALUE is not set"),
         (FILE, {"VALUE": ""}, "the variable VALUE is empty"),
-        (FILE, {"VALUE": "A=1\nhushed"}, "services.web: secret st_a, line 2: expected"),
+        (FILE, {"VALUE": "A=1\nhushed!"}, "services.web: secret st_a, line 2: expected"),
         (FILE.replace("VALUE", "$VALUE"), {"VALUE": "hush:"}, "must be the name of a variable"),
         (FILE.replace("VALUE", "$VALUE"), {"VALUE": "hushed"}, "${VALUE} is not set"),
         (FILE.replace("VALUE", "V, file: f"), {}, "both a file and an environment variable"),

@@ -1,0 +1,78 @@
+"""The variables of `--env-file`, and those that a stack still has in their unexpanded form."""
+
+import hashlib
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from swarmd import api
+from swarmd.api.protos.revisions_pb2 import GetSecretMatchRequest
+from swarmd.api.runtime import env_files
+from swarmd.ctl.client.connection import Control
+from swarmd.ctl.client.releases import call_releases
+from swarmd.ctl.client.resolve import list_stack_objects
+from swarmd.ctl.client.secret_versions import latest_versions
+from swarmd.ctl.compose.project import read_file
+from swarmd.ctl.compose.stack import Stack
+from swarmd.ctl.compose.text import MAX_FILE_BYTES
+from swarmd.errors import InvalidArgumentError, SwarmError, UnimplementedError
+
+
+class FileVariables(NamedTuple):
+    """The contents of all files."""
+
+    values: dict[str, str]
+    unexpanded: dict[str, str]
+    """The values that 0.5.0 read differently."""
+    warnings: list[str]
+
+
+def read(paths: Sequence[str]) -> FileVariables:
+    """Read the files, or raise SwarmError."""
+    files = [(path, _read_file(path)) for path in paths]
+    warnings: list[str] = []
+    values = env_files.merge_dotenv(files, os.environ, warnings.append)
+    old = dict(item for path, data in files for item in env_files.parse_dotenv(data, path).items())
+    changed = (name for name in old if old[name] != values[name] and name not in os.environ)
+    return FileVariables(values, {name: old[name] for name in changed}, warnings)
+
+
+def _read_file(path: str) -> bytes:
+    try:
+        data = read_file(Path(path))
+    except OSError as error:
+        raise SwarmError(f"cannot read --env-file {path}: {error.strerror}") from error
+    if len(data) > MAX_FILE_BYTES:
+        raise InvalidArgumentError(f"--env-file {path} is larger than {MAX_FILE_BYTES} bytes")
+    return data
+
+
+async def change_warnings(control: Control, stack: Stack, variables: FileVariables) -> list[str]:
+    """Name the variables whose unexpanded values the deployment replaces."""
+    if not variables.unexpanded:
+        return []
+    existing = await list_stack_objects(control, "service", stack.name)
+    configs = await latest_versions(control, "config", stack.configs)
+    secrets = await latest_versions(control, "secret", stack.secrets)
+    pairs = [(config.spec.data, stack.configs[key].data) for key, config in configs.items()]
+    for key in existing.keys() & stack.services.keys():
+        before, after = existing[key].spec, stack.services[key]
+        pairs.append((before.SerializeToString(), after.SerializeToString()))
+    changed = set()
+    for name, text in variables.unexpanded.items():
+        literal, value = text.encode(), variables.values[name].encode(errors="surrogateescape")
+        if any(old.count(literal) > new.count(literal) for old, new in pairs):
+            changed.add(name)
+        for key, secret in secrets.items():
+            if stack.secrets[key].data == value and await _has_data(control, secret, literal):
+                changed.add(name)
+    return [env_files.describe_expansion("--env-file", changed)] if changed else []
+
+
+async def _has_data(control: Control, secret: api.Secret, data: bytes) -> bool:
+    request = GetSecretMatchRequest(secret_id=secret.id, sha256=hashlib.sha256(data).digest())
+    try:
+        return bool((await call_releases(control, "GetSecretMatch", request)).matches)
+    except UnimplementedError:
+        return False
