@@ -128,7 +128,7 @@ def _map(mapping: validators.MapOf) -> Schema:
 def _pairs(pairs: validators.Pairs) -> Schema:
     result = {
         "type": ["object", "array", "null"],
-        "additionalProperties": {"type": _SCALAR},
+        "additionalProperties": {"type": [*_SCALAR, "boolean"]},
         "items": {"type": "string"},
     }
     if isinstance(pairs, service_options.Labels):  # The labels of options can have any type.

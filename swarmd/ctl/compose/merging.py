@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from swarmd.ctl.compose import service_options
+from swarmd.ctl.compose.errors import KeyPath
 
 _REPLACED_LISTS: Final = frozenset({"command", "entrypoint", "test", "aliases"})
 _IDENTITIES: Final[dict[str, Callable[[dict[str, Any]], Any]]] = {
@@ -36,6 +37,32 @@ def merge(base: Any, override: Any, key: str = "") -> Any:
     if identity is None:
         return base + [entry for entry in override if entry not in base]
     return list({identity(entry): entry for entry in (*base, *override)}.values())
+
+
+def discard(value: Any, key_path: KeyPath) -> None:
+    """Remove a key, which a later file resets or overrides, from a canonical value."""
+    key, rest = key_path[0], key_path[1:]
+    if not isinstance(value, dict) or key not in value:
+        return
+    if not rest:
+        del value[key]
+    elif isinstance(value[key], str):  # The canonical form of a mapping under x-swarmd.
+        items = value[key].split(",")
+        value[key] = ",".join(item for item in items if item.partition("=")[0] != rest[0])
+    else:
+        discard(value[key], rest)
+
+
+def drop_emptied_options(value: dict[str, Any], replaced: list[KeyPath]) -> None:
+    """Remove the options of a file that only reset entries, because an empty one clears all."""
+    for key_path in replaced:
+        match key_path:
+            case ("services", name, service_options.KEY, option, _):
+                extension = value["services"][name][service_options.KEY]
+                if extension.get(option) == "":
+                    del extension[option]
+            case _:
+                pass
 
 
 def _changes_driver(base: dict[str, Any], override: dict[str, Any]) -> bool:

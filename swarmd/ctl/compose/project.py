@@ -12,7 +12,7 @@ from swarmd.api.networks import NODES
 from swarmd.ctl.compose import env_file, variables, yaml_reader
 from swarmd.ctl.compose.dotenv import add_dotenv_hint, dotenv_hint
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
-from swarmd.ctl.compose.merging import merge
+from swarmd.ctl.compose.merging import discard, drop_emptied_options, merge
 from swarmd.ctl.compose.schema import FILE, VERSIONS
 from swarmd.ctl.compose.text import MAX_FILE_BYTES
 from swarmd.ctl.compose.validators import Diagnostics
@@ -125,15 +125,17 @@ def load(
     unset: variables.Unset = []
     with add_dotenv_hint(context):
         values = [
-            _load_document(source, context, diagnostics, unset, interpolate=interpolate)
-            for source in sources
+            _load_document(
+                source, context, diagnostics, unset, later=sources[index:], interpolate=interpolate
+            )
+            for index, source in enumerate(sources, 1)
         ]
-    versions = [value["version"] for value in values]
-    if len(set(versions)) > 1:
-        raise ComposeError(f"the files have different versions: {', '.join(versions)}")
     merged = values[0]
     for other in values[1:]:
         merged = merge(merged, other)
+    diagnostics.notices += (
+        _apply_profiles(merged.get("services", {}), context) if interpolate else []
+    )
     hints = filter(None, [dotenv_hint(context, diagnostics.unset)])
     return Project(
         merged, sources, (*_format_warnings(diagnostics), *hints), unset, context.environment
@@ -146,6 +148,7 @@ def _load_document(
     diagnostics: Diagnostics,
     unset: variables.Unset,
     *,
+    later: Sequence[yaml_reader.Document],
     interpolate: bool,
 ) -> dict[str, Any]:
     value = source.value
@@ -157,8 +160,12 @@ def _load_document(
             for name, key_path in unset[previous_count:]:
                 diagnostics.unset.setdefault(name, f"{source.name}:{source.line(key_path)}")
         canonical = FILE.read(value, (), diagnostics)
+        drop_emptied_options(canonical, source.replaced)
+        for key_path in (path for document in later for path in document.replaced):
+            discard(canonical, key_path)
+            diagnostics.forget(key_path)
         for name, service in canonical.get("services", {}).items():
-            _set_environment(service, context, ("services", name))
+            _set_environment(service, context, ("services", name), diagnostics)
     except ComposeError as error:
         if error.file:
             raise
@@ -168,6 +175,18 @@ def _load_document(
         ) from error
     version = "" if canonical.get("version") == "3" else canonical.get("version")
     return {**canonical, "version": version or LATEST_VERSION}
+
+
+def _apply_profiles(services: dict[str, Any], context: LoadContext) -> list[str]:
+    """Remove the services whose profiles are all inactive, and return a warning for each."""
+    active = {name.strip() for name in context.environment.get("COMPOSE_PROFILES", "").split(",")}
+    warnings = []
+    for name, service in list(services.items()):
+        profiles = service.pop("profiles", ())
+        if profiles and active.isdisjoint(("*", *profiles)):
+            del services[name]
+            warnings.append(f"skipping service {name}: COMPOSE_PROFILES has none of its profiles")
+    return warnings
 
 
 def _check_version(value: Any) -> None:
@@ -180,7 +199,9 @@ def _check_version(value: Any) -> None:
         )
 
 
-def _set_environment(service: dict[str, Any], context: LoadContext, key_path: KeyPath) -> None:
+def _set_environment(
+    service: dict[str, Any], context: LoadContext, key_path: KeyPath, diagnostics: Diagnostics
+) -> None:
     """Merge `env_file` into `environment`. Names without a value inherit the caller's value."""
     environment: dict[str, str | None] = {}
     for index, entry in enumerate(service.pop("env_file", ())):
@@ -190,9 +211,10 @@ def _set_environment(service: dict[str, Any], context: LoadContext, key_path: Ke
             if entry.get("required", True) or not isinstance(error.__cause__, FileNotFoundError):
                 raise
         else:
-            environment |= env_file.parse(
-                str(context.path(entry["path"])), data, context.environment
-            )
+            path, is_raw = str(context.path(entry["path"])), "format" in entry
+            values = env_file.parse(path, data, context.environment, is_raw=is_raw)
+            diagnostics.notices += () if is_raw else env_file.find_warnings(path, values)
+            environment |= values
     environment |= service.get("environment", {})
     if environment:
         service["environment"] = {
@@ -202,9 +224,10 @@ def _set_environment(service: dict[str, Any], context: LoadContext, key_path: Ke
 
 
 def _format_warnings(diagnostics: Diagnostics) -> Iterable[str]:
-    """Yield a warning for each unset variable and each ignored key."""
+    """Yield each warning once."""
     for name, location in diagnostics.unset.items():
         yield f"{location}: {name} is not set: using an empty string"
+    yield from dict.fromkeys(diagnostics.notices)
     for key, key_paths in sorted(diagnostics.ignored.items()):
         owners = dict.fromkeys(str(key_path[1]) for key_path in key_paths if len(key_path) > 1)
         suffix = f" ({', '.join(map(excerpt, owners))})" if owners else ""

@@ -113,16 +113,17 @@ _MOUNT: Final = Fields(
         "consistency": Text(short_syntax.CONSISTENCIES),
         "bind": Fields(
             {"propagation": Text(short_syntax.PROPAGATIONS), "create_host_path": Boolean()},
-            ignored=frozenset({"selinux"}),
+            ignored=frozenset({"recursive", "selinux"}),
         ),
-        "volume": Fields({"nocopy": Boolean(), "subpath": Text()}),
+        "volume": Fields({"nocopy": Boolean(), "subpath": Text()}, ignored=frozenset({"labels"})),
         "tmpfs": Fields({"size": Size(), "mode": Integer(0, _MAX_MODE)}),
     },
+    ignored=frozenset({"image"}),
     required=("type", "target"),
     parse_short=short_syntax.parse_volume,
 )
 _ENV_FILE: Final = Fields(
-    {"path": Text(), "required": Boolean()},
+    {"path": Text(), "required": Boolean(), "format": Text(("raw",))},
     required=("path",),
     parse_short=lambda text: {"path": text},
 )
@@ -139,7 +140,17 @@ _REFERENCE: Final = Fields(
 )
 _ATTACHMENT: Final = Fields(
     {"aliases": _TEXTS, "driver_opts": Pairs()},
-    ignored=frozenset({"ipv4_address", "ipv6_address"}),
+    ignored=frozenset(
+        {
+            "gw_priority",
+            "interface_name",
+            "ipv4_address",
+            "ipv6_address",
+            "link_local_ips",
+            "mac_address",
+            "priority",
+        }
+    ),
     nullable=True,
 )
 _ULIMIT: Final = Converted(
@@ -173,13 +184,13 @@ _HEALTH: Final = Fields(
     }
 )
 
-_USE_RESOURCES: Final = "set resource limits in deploy.resources"
 _SERVICE: Final = Fields(
     {
         "cap_add": _TEXTS,
         "cap_drop": _TEXTS,
         "command": _COMMAND,
         "configs": ListOf(_REFERENCE),
+        "cpus": _CPUS,
         "credential_spec": Fields({"config": Text(), "file": Text(), "registry": Text()}),
         "depends_on": _DEPENDS_ON,
         "deploy": _DEPLOY,
@@ -200,6 +211,8 @@ _SERVICE: Final = Fields(
         "isolation": Text(("default", "process", "hyperv"), ignore_case=True),
         "labels": service_options.Labels(),
         "logging": Fields({"driver": Text(), "options": Pairs()}),
+        "mem_limit": Size(),
+        "mem_reservation": Size(),
         "network_mode": Text(),
         "networks": OneOf(
             {
@@ -210,9 +223,12 @@ _SERVICE: Final = Fields(
             }
         ),
         "oom_score_adj": Integer(-1000, 1000),
+        "pids_limit": Converted(Integer(-1), lambda limit: max(limit, 0)),  # both mean unlimited
         "ports": ListOf(_PORT, expand=short_syntax.parse_ports),
+        "profiles": _TEXTS,
         "read_only": Boolean(),
         "restart": Text(),
+        "scale": Integer(),
         "secrets": ListOf(_REFERENCE),
         "security_opt": _TEXTS,
         "stdin_open": Boolean(),
@@ -229,43 +245,58 @@ _SERVICE: Final = Fields(
     },
     ignored=frozenset(
         {
+            "annotations",
             "attach",
+            "blkio_config",
             "build",
             "cgroup",
             "cgroup_parent",
             "cgroupns_mode",
             "container_name",
+            "cpu_count",
+            "cpu_percent",
+            "cpu_period",
+            "cpu_quota",
+            "cpu_rt_period",
+            "cpu_rt_runtime",
+            "cpu_shares",
+            "cpuset",
             "develop",
+            "device_cgroup_rules",
             "devices",
             "domainname",
             "expose",
             "external_links",
+            "gpus",
             "ipc",
+            "label_file",
             "links",
             "mac_address",
+            "mem_swappiness",
+            "memswap_limit",
+            "models",
+            "oom_kill_disable",
             "pid",
             "platform",
+            "post_start",
+            "pre_start",
+            "pre_stop",
             "privileged",
+            "provider",
             "pull_policy",
+            "pull_refresh_after",
             "runtime",
             "shm_size",
+            "storage_opt",
+            "use_api_socket",
             "userns_mode",
+            "uts",
         }
     ),
     unsupported={
         "extends": "use an anchor (&name) and a merge (<<: *name)",
-        "profiles": "move optional services to a separate file",
-        "scale": "set deploy.replicas",
         "volume_driver": "define a volume under the top-level volumes, with its driver",
         "volumes_from": "define a volume under the top-level volumes, and use it in each service",
-        "cpu_quota": _USE_RESOURCES,
-        "cpu_shares": _USE_RESOURCES,
-        "cpus": _USE_RESOURCES,
-        "cpuset": _USE_RESOURCES,
-        "mem_limit": _USE_RESOURCES,
-        "mem_reservation": _USE_RESOURCES,
-        "memswap_limit": _USE_RESOURCES,
-        "pids_limit": _USE_RESOURCES,
     },
 )
 
@@ -285,11 +316,18 @@ _NETWORK: Final = Fields(
         "ipam": Fields(
             {
                 "driver": Text(),
-                "config": ListOf(Fields({"subnet": Text(), "gateway": Text(), "ip_range": Text()})),
-            }
+                "config": ListOf(
+                    Fields(
+                        {"subnet": Text(), "gateway": Text(), "ip_range": Text()},
+                        ignored=frozenset({"aux_addresses"}),
+                    )
+                ),
+            },
+            ignored=frozenset({"options"}),
         ),
         **_DRIVER,
     },
+    ignored=frozenset({"enable_ipv4", "enable_ipv6"}),
     nullable=True,
 )
 _NAMED_VOLUME: Final = Fields(
@@ -335,6 +373,7 @@ FILE: Final = Fields(
         "secrets": _section(_SECRET),
         "configs": _section(_CONFIG_WITH_CONTENT),
     },
+    ignored=frozenset({"models"}),
     unsupported={
         "include": "pass each file with -c",
     },

@@ -3,6 +3,7 @@
 References to secrets and configs contain only names. Their IDs are resolved during deployment.
 """
 
+import copy
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
@@ -48,6 +49,13 @@ _RESTART: Final = {  # values of the service-level `restart` key
     "unless-stopped": _Condition.ANY,
     "on-failure": _Condition.ON_FAILURE,
 }
+_DEPLOY_ALIASES: Final = {
+    "cpus": ("resources", "limits", "cpus"),
+    "mem_limit": ("resources", "limits", "memory"),
+    "mem_reservation": ("resources", "reservations", "memory"),
+    "pids_limit": ("resources", "limits", "pids"),
+    "scale": ("replicas",),
+}
 Value = Mapping[str, Any]
 
 
@@ -63,7 +71,7 @@ def service_spec(
         )
     if not images.is_image_name(image):
         raise ComposeError(f"{excerpt(image)!r} is not a valid image name", (*key_path, "image"))
-    deploy: Value = service.get("deploy", {})
+    deploy = _deploy_settings(service, key_path)
     spec = api.ServiceSpec()
     spec.annotations.name = _validate_name(f"{stack}_{name}", key_path)
     spec.annotations.labels.update(stack_labels(stack, deploy.get("labels")))
@@ -108,6 +116,20 @@ def service_spec(
         spec.task.log_driver.name = service["logging"].get("driver", "")
         spec.task.log_driver.options.update(service["logging"].get("options", {}))
     return spec, warnings
+
+
+def _deploy_settings(service: Value, key_path: KeyPath) -> Value:
+    """Return the `deploy` section, including the settings that have a key in the service too."""
+    deploy: dict[str, Any] = copy.deepcopy(service.get("deploy", {}))
+    for key in filter(service.__contains__, _DEPLOY_ALIASES):
+        section, path = deploy, _DEPLOY_ALIASES[key]
+        for name in path[:-1]:
+            section = section.setdefault(name, {})
+        section.setdefault(path[-1], service[key])
+        if Decimal(section[path[-1]]) != Decimal(service[key]):
+            reason = f"conflicts with deploy.{'.'.join(path)}: remove one of them"
+            raise ComposeError(reason, (*key_path, key))
+    return deploy
 
 
 def _build_attachments(

@@ -38,6 +38,15 @@ class Diagnostics:
 
     ignored: dict[str, list[KeyPath]] = field(default_factory=dict)
     unset: dict[str, str] = field(default_factory=dict)
+    notices: list[str] = field(default_factory=list)
+
+    def forget(self, prefix: KeyPath) -> None:
+        """Forget the ignored keys at and below a key path."""
+        self.ignored = {
+            key: kept
+            for key, paths in self.ignored.items()
+            if (kept := [path for path in paths if (*path, key)[: len(prefix)] != prefix])
+        }
 
 
 class Validator(Protocol):
@@ -294,7 +303,12 @@ class Pairs:
         elif value is None:
             result = {}
         elif isinstance(value, dict):
-            result = {name: format_scalar(item, (*key_path, name)) for name, item in value.items()}
+            result = {
+                name: str(item).lower()
+                if isinstance(item, bool)
+                else format_scalar(item, (*key_path, name))
+                for name, item in value.items()
+            }
         else:
             raise type_error(self, value, key_path)
         if "" in result:

@@ -7,7 +7,7 @@ accepts duplicate keys and follows YAML 1.1, in which `yes` is true, `22:22` is 
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 import yaml
@@ -23,8 +23,10 @@ _CORE_TAG_PREFIX: Final = "tag:yaml.org,2002:"
 _ESCAPE: Final = re.compile(
     r"\\u(?P<high>[dD][89abAB][0-9a-fA-F]{2})\\u(?P<low>[dD][c-fC-F][0-9a-fA-F]{2})|\\."
 )
-_KNOWN_TAG: Final = re.compile(r"!(?:reset|override)|!!(?:binary|map|omap|seq|set|str|timestamp)")
+_KNOWN_TAG: Final = re.compile(r"!!(?:binary|map|omap|seq|set|str|timestamp)")
 """The tags that an error can name. Any other may be an unquoted password."""
+_RESET: Final = "!reset"
+_MERGE_TAGS: Final = (_RESET, "!override")
 _Parser: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 _NULL: Final = frozenset({"", "~", "null", "Null", "NULL"})
@@ -46,6 +48,8 @@ class Document:
     name: str
     value: Any
     lines: dict[KeyPath, int] = field(default_factory=dict)
+    replaced: list[KeyPath] = field(default_factory=list)
+    """The keys with `!reset` or `!override`, whose values in earlier files do not apply."""
 
     def nearest(self, key_path: KeyPath) -> KeyPath:
         """Return the longest prefix of the key path that exists in the file."""
@@ -66,6 +70,7 @@ class _Node:
     value: Any = None
     keys: list["_Node"] | None = None
     items: list["_Node"] | None = None
+    merge_tag: str = ""
     size: int = 1
     """The number of values in this subtree after alias expansion."""
 
@@ -84,9 +89,9 @@ def read(name: str, data: bytes) -> Document:
         raise ComposeError(f"invalid YAML: {str(error).splitlines()[0]}", file=name) from error
     except _DocumentError as error:
         raise ComposeError(error.reason, file=name, line=error.line) from error
-    lines: dict[KeyPath, int] = {}
+    document = Document(name, None)
     try:
-        return Document(name, _to_python(root, (), lines), lines)
+        return replace(document, value=_to_python(root, (), document))
     except _DocumentError as error:
         raise ComposeError(error.reason, file=name, line=error.line) from error
 
@@ -171,6 +176,9 @@ class _Composer:
         if self._node_count > MAX_VALUES:
             raise _DocumentError(f"has more than {MAX_VALUES} values", line)
         node = _Node(line)
+        if event.tag in _MERGE_TAGS:  # The value has the type that it would have without the tag.
+            node.merge_tag, event.tag = event.tag, None
+            event.implicit = (not getattr(event, "style", None), False)
         if isinstance(event, yaml.ScalarEvent):
             node.value = _read_scalar(event, line)
         else:
@@ -260,29 +268,32 @@ def _parse_integer(match: re.Match[str], text: str) -> int | str:
     return kind(match[1] + digits, base) if digits else text
 
 
-def _to_python(node: _Node, key_path: KeyPath, lines: dict[KeyPath, int]) -> Any:
-    """Convert a node to plain values, expanding aliases and recording line numbers in `lines`."""
-    lines[key_path] = node.line
+def _to_python(node: _Node, key_path: KeyPath, document: Document) -> Any:
+    """Convert a node to plain values, expanding aliases and recording lines and tags."""
+    document.lines[key_path] = node.line
     if node.items is None:
         return node.value
     if node.keys is None:
-        return [
-            _to_python(child, (*key_path, index), lines) for index, child in enumerate(node.items)
-        ]
-    mapping: dict[str, Any] = {}
+        items = (child for child in node.items if child.merge_tag != _RESET)
+        return [_to_python(child, (*key_path, i), document) for i, child in enumerate(items)]
+    children: dict[str, _Node] = {}
     merged: list[_Node] = []
     for key, child in zip(node.keys, node.items, strict=True):
         if key.value == "<<" and key.items is None:
             merged.append(child)
             continue
         name = _key_name(key)
-        if name in mapping:
+        if name in children:
             raise _DocumentError(f"duplicate key {excerpt(name)!r}", key.line)
-        mapping[name] = _to_python(child, (*key_path, name), lines)
+        children[name] = child
     for name, child in _merged_entries(merged):
-        if name not in mapping:
-            mapping[name] = _to_python(child, (*key_path, name), lines)
-    return mapping
+        children.setdefault(name, child)
+    document.replaced.extend((*key_path, name) for name in children if children[name].merge_tag)
+    return {
+        name: _to_python(child, (*key_path, name), document)
+        for name, child in children.items()
+        if child.merge_tag != _RESET
+    }
 
 
 def _key_name(key: _Node) -> str:

@@ -50,8 +50,8 @@ def test_option_is_described_and_accepts_its_documented_values(option):
         ("deploy: {mode: job}", ".deploy.mode"),
         ("healthcheck: {interval: 5}", ".healthcheck.interval"),
         ("ports: [{published: 80}]", ".ports[0]"),
-        ("environment: {DEBUG: true}", ".environment.DEBUG"),
-        ("mem_limit: 1g", ""),
+        ("environment: {DEBUG: [a]}", ".environment.DEBUG"),
+        ("volumes_from: [a]", ""),
     ],
 )
 def test_mistake_is_rejected_by_the_schema_and_the_loader(text, path):

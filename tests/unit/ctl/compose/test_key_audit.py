@@ -24,6 +24,8 @@ EVERY_KEY = json.loads(
 services:
   db: {image: db, restart: "no", healthcheck: {disable: true}, credential_spec: {file: f}}
   job: {image: job, network_mode: host, deploy: {mode: global-job}, credential_spec: {registry: r}}
+  old: {image: old, cpus: 1, mem_limit: 1G, mem_reservation: 1G, pids_limit: 9, scale: 2}
+  debug: {image: debug, profiles: [debug]}
   web:
     image: web
     cap_add: [CHOWN]
@@ -53,7 +55,7 @@ services:
     dns_opt: [rotate]
     dns_search: a
     entrypoint: a
-    env_file: [{path: f}, {path: absent, required: false}]
+    env_file: [{path: f, format: raw}, {path: absent, required: false}]
     environment: [B=]
     extra_hosts: ["a:10.0.0.1"]
     group_add: [adm]
@@ -104,7 +106,7 @@ configs:
 
 
 def build(document: dict[str, Any]) -> Stack:
-    cluster = replace(make_context({"f": b"A=1"}, V="1"), network_drivers={"overlay"})
+    cluster = replace(make_context({"f": b"A='1'"}, V="1"), network_drivers={"overlay"})
     return build_stack("st", load([("f.yml", json.dumps(document).encode())], cluster), cluster)
 
 

@@ -162,5 +162,5 @@ def test_merging_a_file_with_itself_changes_nothing():
     assert project(BASE).value == project(BASE, BASE).value
 
 
-def test_files_of_different_versions_do_not_merge():
-    assert "have different versions: 3.8, 3.7" in stack_error(BASE, BASE.replace("3.8", "3.7"))
+def test_files_of_different_versions_merge():
+    assert stack(BASE).services == stack(BASE, BASE.replace("3.8", "3.7")).services

@@ -138,3 +138,22 @@ def test_extension_keys_are_ignored():
     assert () == stack(text).notices
     cluster = stack(text.replace("x-c: 1", "x-cluster-spec: {}"))  # Docker's cluster volume key
     assert ("ignoring unsupported option x-cluster-spec (v)",) == cluster.notices
+
+
+def test_env_file_names_the_values_that_differ_from_compose():
+    text = "services: {a: &a {image: a, env_file: e}, b: *a}"
+    result = stack(text, files={"e": b'A="hush"\nexport B = ${A}\nC= it\'s'})
+    assert ['A="hush"', "B=${A}", "C= it's"] == result.services["st_a"].task.container.env
+    assert ["/srv/e: quotes are kept in A", "/srv/e: ${NAME} is not expanded in B"] == [
+        notice.partition(", unlike")[0] for notice in result.notices
+    ]
+
+
+def test_profiles_select_services_and_other_compose_keys_are_reported():
+    text = "services: {a: {image: a, profiles: [x], gpus: all}, b: {image: b, profiles: [y]}}"
+    result = stack(text, COMPOSE_PROFILES="w,x")
+    assert ["st_a"] == list(result.services)
+    assert result.notices == (
+        "skipping service b: COMPOSE_PROFILES has none of its profiles",
+        "ignoring unsupported option gpus (a)",
+    )

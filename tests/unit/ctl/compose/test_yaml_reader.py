@@ -94,7 +94,7 @@ def test_line_numbers_are_recorded():
         ("a: 1\n---\nb: 2\n", "f.yml:2: contains more than one document"),
         ("1: a\n", "f.yml:1: 1 is not a valid key: put it in quotes"),
         ("[a]: b\n", "a list or mapping is not a valid key"),
-        ("a: !reset x\n", "f.yml:1: unsupported tag !reset"),
+        ("a: !!set x\n", "f.yml:1: unsupported tag !!set"),
         ("a: !!binary x\n", "unsupported tag !!binary"),
         ("a: !!int x\n", "the value does not match its tag !!int"),
         ("a: *b\n", "f.yml:1: undefined anchor: define it"),
