@@ -42,6 +42,7 @@ _BLOCKED_ADVICE_SECONDS: Final = 5.0
 """Time to wait before explaining a delay, if tasks report errors."""
 _SLOW_ADVICE_SECONDS: Final = 30.0
 """Time to wait before explaining a delay, if there are no errors."""
+_UPDATE_START_SECONDS: Final = 2.0
 _TRANSIENT_SECONDS: Final = 3.0
 _PAUSE_FACTOR: Final = 4  # times the duration of a poll, so that polls do not slow down the manager
 _MAX_PAUSE_SECONDS: Final = 0.5
@@ -203,6 +204,7 @@ class _ServiceWaiter:
     warning: str = ""
     _already_running: frozenset[str] | None = None  # task IDs at the first poll
     _verdict_task_ids: frozenset[str] = frozenset()
+    _began: float = field(default_factory=time.monotonic)
     _stable_since: float = field(default_factory=time.monotonic)
 
     async def run(self) -> Verdict:
@@ -218,7 +220,7 @@ class _ServiceWaiter:
                 if remaining <= 0:
                     return progress.verdict
                 if progress.verdict is Verdict.WAITING:
-                    remaining = await advisor.advise(service, progress)
+                    remaining = min(await advisor.advise(service, progress), _UPDATE_START_SECONDS)
                 with contextlib.suppress(TimeoutError):
                     async with time_limit(remaining):
                         await asyncio.sleep(pause)
@@ -265,9 +267,19 @@ class _ServiceWaiter:
             breaker_reasons=breaker_reasons,
             already_running=self._already_running,
         )
-        if self.is_restart and progress.desired and awaits_restart(service, tasks):
+        is_early = time.monotonic() < self._began + _UPDATE_START_SECONDS
+        if (self.is_restart and progress.desired and awaits_restart(service, tasks)) or (
+            is_early and _may_await_update(service, tasks)
+        ):
             progress = replace(progress, verdict=Verdict.WAITING, is_final=False)
         return service, progress
+
+
+def _may_await_update(service: api.Service, tasks: Iterable[api.Task]) -> bool:
+    """Return whether outdated tasks serve, although the manager has not begun an update."""
+    return not service.HasField("update_status") and any(
+        is_serving(task) and task.spec.container != service.spec.task.container for task in tasks
+    )
 
 
 @contextlib.asynccontextmanager
