@@ -2,7 +2,7 @@
 
 One node runs the proxy, three replicas, and a second nginx that lists those replicas as its
 upstream servers. Runs of wrk alternate between the configurations, and each ratio is the median
-over these rounds. Requires root, nginx, pebble, wrk and gunicorn.
+over these rounds. Requires root, wrk, and the programs that `deploy/test --suite https` installs.
 """
 
 import contextlib
@@ -25,10 +25,11 @@ from tests.interop.net_nodes import ctl
 from tests.support.acme import Client, create_certificate, pebble
 from tests.support.cluster import wait
 from tests.support.networks import Host, NetNode, lan
+from tests.support.paths import ROOT
 from tests.support.system_python import PYTHON
 
 _REPLICAS = 3
-_PORTS = {"swarmd": 443, "plain": 8443, "keep-alive": 8444}
+_PORTS = {"swarmd": 443, "keep-alive": 8444}
 # Each replica responds with its port.
 _STATIC = """
 cat >$PORT.conf <<END
@@ -43,9 +44,14 @@ def app(environ, start_response):
     start_response("200 OK", [("Content-Length", str(len(os.environ["PORT"])))])
     return [os.environ["PORT"].encode()]
 """
+_EXPRESS = """
+const port = process.env.PORT;
+require(process.argv[1])().get("/", (_, response) => response.send(port)).listen(port);
+"""
 _APPLICATIONS = {
     "static": ("sh", "-c", _STATIC),
     "gunicorn": (PYTHON, "-m", "gunicorn", "--threads=4", "wsgi:app"),
+    "express": ("node", "-e", _EXPRESS, f"{ROOT}/.venv/node_modules/express"),
 }
 _NGINX = """
 daemon off; worker_processes auto; pid nginx.pid; events {{}}
@@ -59,9 +65,7 @@ http {{
     proxy_set_header X-Forwarded-For $remote_addr;
     proxy_set_header X-Forwarded-Proto https;
     proxy_set_header Connection "";
-    upstream plain {{ {servers} }}
     upstream pooled {{ {servers} keepalive 32; }}
-    server {{ listen 8443 ssl; location / {{ proxy_pass http://plain; }} }}
     server {{ listen 8444 ssl; location / {{ proxy_pass http://pooled; }} }}
 }}
 """
@@ -108,6 +112,8 @@ def measure(runs: int) -> Iterator[Figure]:
             flags += ("--auto-port", f"--workdir={home}")
             ctl(node, "service", "create", *flags, "host", *command)
             site.client.wait(node.host.address, f"https://{name}.test")
+            if name == "static":  # Later, earlier entries would expire during the run.
+                yield from _measure_conntrack(site, name)
             yield from _measure_requests(site, name, runs)
         for count in (20, 200):
             yield from _measure_new_domain(site, count, runs)
@@ -119,15 +125,27 @@ def _measure_requests(site: Site, name: str, runs: int) -> Iterator[Figure]:
     for label, count in (("least", min(ports.values())), ("most", max(ports.values()))):
         yield Figure(f"{name}: share of the {label} used replica", 100 * count / ports.total(), "%")
     with _hand_written_nginx(site, list(ports)):
-        rounds = [
-            {target: _run_wrk(site, f"{name}.test:{port}") for target, port in _PORTS.items()}
-            for _ in range(runs)
-        ]
-    for target in _PORTS:
-        yield Figure(f"{name}: {target}", statistics.median(r[target] for r in rounds), "1/s")
-    for target in ("plain", "keep-alive"):
-        ratio = statistics.median(rates["swarmd"] / rates[target] for rates in rounds)
-        yield Figure(f"{name}: swarmd relative to {target}", 100 * ratio, "%", hold=80)
+        for clients in (16, 160):
+            rounds = [
+                {
+                    key: _run_wrk(site, f"{name}.test:{port}", clients)
+                    for key, port in _PORTS.items()
+                }
+                for _ in range(runs)
+            ]
+            label = f"{name}, {clients} clients"
+            for key in _PORTS:
+                yield Figure(f"{label}: {key}", statistics.median(r[key] for r in rounds), "1/s")
+            ratio = statistics.median(rates["swarmd"] / rates["keep-alive"] for rates in rounds)
+            yield Figure(f"{label}: ratio", 100 * ratio, "%", hold=90)
+
+
+def _measure_conntrack(site: Site, name: str) -> Iterator[Figure]:
+    command = site.node.host.enter("cat", "/proc/sys/net/netfilter/nf_conntrack_count")
+    before = int(subprocess.check_output(command))
+    rate = _run_wrk(site, f"{name}.test", 16, seconds=10)
+    added = int(subprocess.check_output(command)) - before
+    yield Figure(f"{name}: conntrack entries for {rate * 10:.0f} requests", added, "")
 
 
 def _count_responses(site: Site, domain: str) -> Counter[str]:
@@ -154,9 +172,9 @@ def _hand_written_nginx(site: Site, ports: list[str]) -> Iterator[None]:
             process.terminate()
 
 
-def _run_wrk(site: Site, target: str) -> float:
-    """Return the requests per second of 16 persistent connections. No request may fail."""
-    options = ("-t1", "-c16", "-d2s", f"--script={site.directory}/wrk.lua")
+def _run_wrk(site: Site, target: str, clients: int, seconds: int = 2) -> float:
+    """Return the requests per second of persistent connections. No request may fail."""
+    options = ("-t1", f"-c{clients}", f"-d{seconds}s", f"--script={site.directory}/wrk.lua")
     command = site.outsider.enter("wrk", *options, f"https://{target}")
     output = subprocess.check_output(command, text=True)
     assert not re.search("Non-2xx|Socket errors", output), output
