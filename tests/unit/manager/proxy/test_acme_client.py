@@ -15,22 +15,25 @@ from workers.manager.proxy import acme_client, certificates
 
 
 @pytest.mark.parametrize(
-    ("code", "headers", "advice", "seconds"),
+    ("code", "detail", "headers", "advice", "seconds"),
     [
-        ("rateLimited", {"Retry-After": "86400"}, "rate limit", 86400),
-        ("rateLimited", {}, "rate limit", 3600),
-        ("rejectedIdentifier", {}, "set domain_ca to local", 0),
-        ("unauthorized", {}, "the CA refused the order (detail)", 0),
+        ("rateLimited", "", {"Retry-After": "86400"}, "rate limit", 86400),
+        ("rateLimited", "", {}, "rate limit", 3600),
+        ("rateLimited", "visit: https://ca.test/sfe/v1/unpause?jwt=x", {}, "open its link", 0),
+        ("rejectedIdentifier", "", {}, "set domain_ca to local", 0),
+        ("dns", "SERVFAIL looking up CAA for shop.test", {}, "fail on CAA queries", 0),
+        ("dns", "SERVFAIL looking up A for shop.test", {}, "check the NS records", 0),
+        ("unauthorized", "detail", {}, "the CA refused the order (detail)", 0),
     ],
 )
-def test_refusal(tmp_path: Path, code: str, headers: dict[str, str], advice: str, seconds: int):
+def test_refusal(tmp_path: Path, *, code, detail, headers, advice, seconds):
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             self.send_response(429)
             for name, value in headers.items():
                 self.send_header(name, value)
             self.end_headers()
-            problem = {"type": f"urn:ietf:params:acme:error:{code}", "detail": "detail"}
+            problem = {"type": f"urn:ietf:params:acme:error:{code}", "detail": detail}
             self.wfile.write(json.dumps(problem).encode())
 
     authority = certificates.create_local_ca("cluster", time.time())
