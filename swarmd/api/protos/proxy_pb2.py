@@ -26,7 +26,7 @@ from swarmd.api.protos import objects_pb2 as swarmd_dot_api_dot_protos_dot_objec
 from swarmd.api.protos import plugin_pb2 as swarmd_dot_api_dot_protos_dot_plugin__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dswarmd/api/protos/proxy.proto\x12\tswarmd.v1\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\"\xee\x02\n\rProxySettings\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x0e\n\x06\x66ormat\x18\x03 \x01(\r\x12\x0f\n\x07\x65nabled\x18\x04 \x01(\x08\x12\x13\n\x0b\x63onstraints\x18\x05 \x03(\t\x12\x17\n\x0ftrusted_proxies\x18\x06 \x03(\t\x12\x16\n\x0e\x61\x63me_directory\x18\x07 \x01(\t\x12\x0f\n\x07\x61\x63me_ca\x18\x08 \x01(\t\x12\x1a\n\x12\x61\x63\x63\x65pted_directory\x18\t \x01(\t\x12\x38\n\x08includes\x18\n \x03(\x0b\x32&.swarmd.v1.ProxySettings.IncludesEntry\x12\x12\n\nthumbprint\x18\x0b \x01(\t\x12\x16\n\x0eproxy_protocol\x18\x0c \x01(\x08\x1a/\n\rIncludesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xfb\x01\n\x06\x44omain\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x0e\n\x06\x66ormat\x18\x03 \x01(\r\x12\x0e\n\x06issuer\x18\x04 \x01(\t\x12\x12\n\nnot_before\x18\x05 \x01(\x01\x12\x11\n\tnot_after\x18\x06 \x01(\x01\x12\x16\n\x0erequested_from\x18\x07 \x01(\t\x12\x14\n\x0c\x61ttempted_at\x18\x08 \x01(\x01\x12\x10\n\x08\x66\x61ilures\x18\t \x01(\r\x12\x13\n\x0bretry_after\x18\n \x01(\x01\x12\r\n\x05\x65rror\x18\x0b \x01(\t\x12\x12\n\nservice_id\x18\x0c \x01(\t\"\x11\n\x0fGetProxyRequest\"\xa4\x02\n\x10GetProxyResponse\x12*\n\x08settings\x18\x01 \x01(\x0b\x32\x18.swarmd.v1.ProxySettings\x12/\n\x05nodes\x18\x02 \x03(\x0b\x32 .swarmd.v1.GetProxyResponse.Node\x1a\xb2\x01\n\x04Node\x12\x10\n\x08hostname\x18\x01 \x01(\t\x12\x0f\n\x07version\x18\x02 \x01(\x04\x12\r\n\x05\x65rror\x18\x03 \x01(\t\x12\x45\n\x0bsite_errors\x18\x04 \x03(\x0b\x32\x30.swarmd.v1.GetProxyResponse.Node.SiteErrorsEntry\x1a\x31\n\x0fSiteErrorsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x14\n\x12ListDomainsRequest\"c\n\x13ListDomainsResponse\x12(\n\x07\x64omains\x18\x01 \x03(\x0b\x32\x17.swarmd.v1.DomainStatus\x12\x10\n\x08problems\x18\x02 \x03(\t\x12\x10\n\x08local_ca\x18\x03 \x01(\t\"\xc5\x01\n\x0c\x44omainStatus\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\nservice_id\x18\x02 \x01(\t\x12\x14\n\x0cservice_name\x18\x03 \x01(\t\x12\x10\n\x08redirect\x18\x04 \x01(\t\x12\x0e\n\x06issuer\x18\x05 \x01(\t\x12\x12\n\nexpires_at\x18\x06 \x01(\x01\x12\x17\n\x0fnext_attempt_at\x18\x07 \x01(\x01\x12\x0e\n\x06\x65rrors\x18\x08 \x03(\t\x12\x10\n\x08\x66\x61ilures\x18\t \x01(\r\x12\x0c\n\x04path\x18\n \x01(\t\"\x14\n\x12\x46ollowSitesRequest\"\x81\x03\n\tSiteTable\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x0f\n\x07version\x18\x02 \x01(\x04\x12\x12\n\nthumbprint\x18\x03 \x01(\t\x12\x17\n\x0ftrusted_proxies\x18\x04 \x03(\t\x12\x0f\n\x07include\x18\x05 \x01(\t\x12.\n\x05sites\x18\x06 \x03(\x0b\x32\x1f.swarmd.v1.SiteTable.SitesEntry\x12\x36\n\tupstreams\x18\x07 \x03(\x0b\x32#.swarmd.v1.SiteTable.UpstreamsEntry\x12\x16\n\x0eproxy_protocol\x18\x08 \x01(\x08\x12\x0f\n\x07\x64rained\x18\t \x01(\x08\x1a=\n\nSitesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x1e\n\x05value\x18\x02 \x01(\x0b\x32\x0f.swarmd.v1.Site:\x02\x38\x01\x1a\x45\n\x0eUpstreamsEntry\x12\x0b\n\x03key\x18\x01 \x01(\r\x12\"\n\x05value\x18\x02 \x01(\x0b\x32\x13.swarmd.v1.Upstream:\x02\x38\x01\".\n\x08Upstream\x12\x10\n\x08replicas\x18\x01 \x01(\x04\x12\x10\n\x08\x61\x66\x66inity\x18\x02 \x01(\x08\"\xa5\x01\n\x04Site\x12\x0c\n\x04port\x18\x01 \x01(\r\x12\x10\n\x08redirect\x18\x02 \x01(\t\x12\x13\n\x0b\x63\x65rtificate\x18\x03 \x01(\x0c\x12\x0f\n\x07include\x18\x04 \x01(\t\x12)\n\x05paths\x18\x05 \x03(\x0b\x32\x1a.swarmd.v1.Site.PathsEntry\x1a,\n\nPathsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\r:\x02\x38\x01\"Q\n\x0bSiteChanges\x12#\n\x05table\x18\x01 \x01(\x0b\x32\x14.swarmd.v1.SiteTable\x12\x0f\n\x07removed\x18\x02 \x03(\t\x12\x0c\n\x04more\x18\x03 \x01(\x08\"\x8b\x01\n\nSiteReport\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12\r\n\x05\x65rror\x18\x02 \x01(\t\x12/\n\x05sites\x18\x03 \x03(\x0b\x32 .swarmd.v1.SiteReport.SitesEntry\x1a,\n\nSitesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x15\n\x13ReportSitesResponse2\xf0\x03\n\x05Proxy\x12X\n\x08GetProxy\x12\x1a.swarmd.v1.GetProxyRequest\x1a\x1b.swarmd.v1.GetProxyResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12V\n\x0bUpdateProxy\x12\x18.swarmd.v1.ProxySettings\x1a\x18.swarmd.v1.ProxySettings\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12\x61\n\x0bListDomains\x12\x1d.swarmd.v1.ListDomainsRequest\x1a\x1e.swarmd.v1.ListDomainsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12i\n\x0b\x46ollowSites\x12\x1d.swarmd.v1.FollowSitesRequest\x1a\x16.swarmd.v1.SiteChanges\"!\xda\xe4\x19\x1d\n\rswarm-manager\n\x0cswarm-worker0\x01\x12g\n\x0bReportSites\x12\x15.swarmd.v1.SiteReport\x1a\x1e.swarmd.v1.ReportSitesResponse\"!\xda\xe4\x19\x1d\n\rswarm-manager\n\x0cswarm-workerb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dswarmd/api/protos/proxy.proto\x12\tswarmd.v1\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\"\xee\x02\n\rProxySettings\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x0e\n\x06\x66ormat\x18\x03 \x01(\r\x12\x0f\n\x07\x65nabled\x18\x04 \x01(\x08\x12\x13\n\x0b\x63onstraints\x18\x05 \x03(\t\x12\x17\n\x0ftrusted_proxies\x18\x06 \x03(\t\x12\x16\n\x0e\x61\x63me_directory\x18\x07 \x01(\t\x12\x0f\n\x07\x61\x63me_ca\x18\x08 \x01(\t\x12\x1a\n\x12\x61\x63\x63\x65pted_directory\x18\t \x01(\t\x12\x38\n\x08includes\x18\n \x03(\x0b\x32&.swarmd.v1.ProxySettings.IncludesEntry\x12\x12\n\nthumbprint\x18\x0b \x01(\t\x12\x16\n\x0eproxy_protocol\x18\x0c \x01(\x08\x1a/\n\rIncludesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xcf\x03\n\x06\x44omain\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x0e\n\x06\x66ormat\x18\x03 \x01(\r\x12\x0e\n\x06issuer\x18\x04 \x01(\t\x12\x12\n\nnot_before\x18\x05 \x01(\x01\x12\x11\n\tnot_after\x18\x06 \x01(\x01\x12\x16\n\x0erequested_from\x18\x07 \x01(\t\x12\x14\n\x0c\x61ttempted_at\x18\x08 \x01(\x01\x12\x10\n\x08\x66\x61ilures\x18\t \x01(\r\x12\x13\n\x0bretry_after\x18\n \x01(\x01\x12\r\n\x05\x65rror\x18\x0b \x01(\t\x12\x12\n\nservice_id\x18\x0c \x01(\t\x12\x17\n\x0ftemporary_until\x18\r \x01(\x01\x12&\n\x05reach\x18\x0e \x01(\x0e\x32\x17.swarmd.v1.Domain.Reach\x12\x11\n\texpedited\x18\x0f \x01(\x08\x12\x1c\n\x14\x66\x61ilures_refilled_at\x18\x10 \x01(\x01\x12 \n\x18\x63\x65rtificates_refilled_at\x18\x11 \x01(\x01\">\n\x05Reach\x12\x0e\n\nNO_ADDRESS\x10\x00\x12\x12\n\x0eSOME_ADDRESSES\x10\x01\x12\x11\n\rALL_ADDRESSES\x10\x02\"\x11\n\x0fGetProxyRequest\"\xa4\x02\n\x10GetProxyResponse\x12*\n\x08settings\x18\x01 \x01(\x0b\x32\x18.swarmd.v1.ProxySettings\x12/\n\x05nodes\x18\x02 \x03(\x0b\x32 .swarmd.v1.GetProxyResponse.Node\x1a\xb2\x01\n\x04Node\x12\x10\n\x08hostname\x18\x01 \x01(\t\x12\x0f\n\x07version\x18\x02 \x01(\x04\x12\r\n\x05\x65rror\x18\x03 \x01(\t\x12\x45\n\x0bsite_errors\x18\x04 \x03(\x0b\x32\x30.swarmd.v1.GetProxyResponse.Node.SiteErrorsEntry\x1a\x31\n\x0fSiteErrorsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x14\n\x12ListDomainsRequest\"c\n\x13ListDomainsResponse\x12(\n\x07\x64omains\x18\x01 \x03(\x0b\x32\x17.swarmd.v1.DomainStatus\x12\x10\n\x08problems\x18\x02 \x03(\t\x12\x10\n\x08local_ca\x18\x03 \x01(\t\"\xd6\x01\n\x0c\x44omainStatus\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\nservice_id\x18\x02 \x01(\t\x12\x14\n\x0cservice_name\x18\x03 \x01(\t\x12\x10\n\x08redirect\x18\x04 \x01(\t\x12\x0e\n\x06issuer\x18\x05 \x01(\t\x12\x12\n\nexpires_at\x18\x06 \x01(\x01\x12\x17\n\x0fnext_attempt_at\x18\x07 \x01(\x01\x12\x0e\n\x06\x65rrors\x18\x08 \x03(\t\x12\x10\n\x08\x66\x61ilures\x18\t \x01(\r\x12\x0c\n\x04path\x18\n \x01(\t\x12\x0f\n\x07pending\x18\x0b \x01(\x08\"\"\n\x12RenewDomainRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x15\n\x13RenewDomainResponse\"\x14\n\x12\x46ollowSitesRequest\"\x81\x03\n\tSiteTable\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x0f\n\x07version\x18\x02 \x01(\x04\x12\x12\n\nthumbprint\x18\x03 \x01(\t\x12\x17\n\x0ftrusted_proxies\x18\x04 \x03(\t\x12\x0f\n\x07include\x18\x05 \x01(\t\x12.\n\x05sites\x18\x06 \x03(\x0b\x32\x1f.swarmd.v1.SiteTable.SitesEntry\x12\x36\n\tupstreams\x18\x07 \x03(\x0b\x32#.swarmd.v1.SiteTable.UpstreamsEntry\x12\x16\n\x0eproxy_protocol\x18\x08 \x01(\x08\x12\x0f\n\x07\x64rained\x18\t \x01(\x08\x1a=\n\nSitesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x1e\n\x05value\x18\x02 \x01(\x0b\x32\x0f.swarmd.v1.Site:\x02\x38\x01\x1a\x45\n\x0eUpstreamsEntry\x12\x0b\n\x03key\x18\x01 \x01(\r\x12\"\n\x05value\x18\x02 \x01(\x0b\x32\x13.swarmd.v1.Upstream:\x02\x38\x01\".\n\x08Upstream\x12\x10\n\x08replicas\x18\x01 \x01(\x04\x12\x10\n\x08\x61\x66\x66inity\x18\x02 \x01(\x08\"\xa5\x01\n\x04Site\x12\x0c\n\x04port\x18\x01 \x01(\r\x12\x10\n\x08redirect\x18\x02 \x01(\t\x12\x13\n\x0b\x63\x65rtificate\x18\x03 \x01(\x0c\x12\x0f\n\x07include\x18\x04 \x01(\t\x12)\n\x05paths\x18\x05 \x03(\x0b\x32\x1a.swarmd.v1.Site.PathsEntry\x1a,\n\nPathsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\r:\x02\x38\x01\"Q\n\x0bSiteChanges\x12#\n\x05table\x18\x01 \x01(\x0b\x32\x14.swarmd.v1.SiteTable\x12\x0f\n\x07removed\x18\x02 \x03(\t\x12\x0c\n\x04more\x18\x03 \x01(\x08\"\x8b\x01\n\nSiteReport\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12\r\n\x05\x65rror\x18\x02 \x01(\t\x12/\n\x05sites\x18\x03 \x03(\x0b\x32 .swarmd.v1.SiteReport.SitesEntry\x1a,\n\nSitesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x15\n\x13ReportSitesResponse2\xd3\x04\n\x05Proxy\x12X\n\x08GetProxy\x12\x1a.swarmd.v1.GetProxyRequest\x1a\x1b.swarmd.v1.GetProxyResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12V\n\x0bUpdateProxy\x12\x18.swarmd.v1.ProxySettings\x1a\x18.swarmd.v1.ProxySettings\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12\x61\n\x0bListDomains\x12\x1d.swarmd.v1.ListDomainsRequest\x1a\x1e.swarmd.v1.ListDomainsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12\x61\n\x0bRenewDomain\x12\x1d.swarmd.v1.RenewDomainRequest\x1a\x1e.swarmd.v1.RenewDomainResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12i\n\x0b\x46ollowSites\x12\x1d.swarmd.v1.FollowSitesRequest\x1a\x16.swarmd.v1.SiteChanges\"!\xda\xe4\x19\x1d\n\rswarm-manager\n\x0cswarm-worker0\x01\x12g\n\x0bReportSites\x12\x15.swarmd.v1.SiteReport\x1a\x1e.swarmd.v1.ReportSitesResponse\"!\xda\xe4\x19\x1d\n\rswarm-manager\n\x0cswarm-workerb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -51,6 +51,8 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PROXY'].methods_by_name['UpdateProxy']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
   _globals['_PROXY'].methods_by_name['ListDomains']._loaded_options = None
   _globals['_PROXY'].methods_by_name['ListDomains']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
+  _globals['_PROXY'].methods_by_name['RenewDomain']._loaded_options = None
+  _globals['_PROXY'].methods_by_name['RenewDomain']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
   _globals['_PROXY'].methods_by_name['FollowSites']._loaded_options = None
   _globals['_PROXY'].methods_by_name['FollowSites']._serialized_options = b'\332\344\031\035\n\rswarm-manager\n\014swarm-worker'
   _globals['_PROXY'].methods_by_name['ReportSites']._loaded_options = None
@@ -60,43 +62,49 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PROXYSETTINGS_INCLUDESENTRY']._serialized_start=429
   _globals['_PROXYSETTINGS_INCLUDESENTRY']._serialized_end=476
   _globals['_DOMAIN']._serialized_start=479
-  _globals['_DOMAIN']._serialized_end=730
-  _globals['_GETPROXYREQUEST']._serialized_start=732
-  _globals['_GETPROXYREQUEST']._serialized_end=749
-  _globals['_GETPROXYRESPONSE']._serialized_start=752
-  _globals['_GETPROXYRESPONSE']._serialized_end=1044
-  _globals['_GETPROXYRESPONSE_NODE']._serialized_start=866
-  _globals['_GETPROXYRESPONSE_NODE']._serialized_end=1044
-  _globals['_GETPROXYRESPONSE_NODE_SITEERRORSENTRY']._serialized_start=995
-  _globals['_GETPROXYRESPONSE_NODE_SITEERRORSENTRY']._serialized_end=1044
-  _globals['_LISTDOMAINSREQUEST']._serialized_start=1046
-  _globals['_LISTDOMAINSREQUEST']._serialized_end=1066
-  _globals['_LISTDOMAINSRESPONSE']._serialized_start=1068
-  _globals['_LISTDOMAINSRESPONSE']._serialized_end=1167
-  _globals['_DOMAINSTATUS']._serialized_start=1170
-  _globals['_DOMAINSTATUS']._serialized_end=1367
-  _globals['_FOLLOWSITESREQUEST']._serialized_start=1369
-  _globals['_FOLLOWSITESREQUEST']._serialized_end=1389
-  _globals['_SITETABLE']._serialized_start=1392
-  _globals['_SITETABLE']._serialized_end=1777
-  _globals['_SITETABLE_SITESENTRY']._serialized_start=1645
-  _globals['_SITETABLE_SITESENTRY']._serialized_end=1706
-  _globals['_SITETABLE_UPSTREAMSENTRY']._serialized_start=1708
-  _globals['_SITETABLE_UPSTREAMSENTRY']._serialized_end=1777
-  _globals['_UPSTREAM']._serialized_start=1779
-  _globals['_UPSTREAM']._serialized_end=1825
-  _globals['_SITE']._serialized_start=1828
-  _globals['_SITE']._serialized_end=1993
-  _globals['_SITE_PATHSENTRY']._serialized_start=1949
-  _globals['_SITE_PATHSENTRY']._serialized_end=1993
-  _globals['_SITECHANGES']._serialized_start=1995
-  _globals['_SITECHANGES']._serialized_end=2076
-  _globals['_SITEREPORT']._serialized_start=2079
-  _globals['_SITEREPORT']._serialized_end=2218
-  _globals['_SITEREPORT_SITESENTRY']._serialized_start=2174
-  _globals['_SITEREPORT_SITESENTRY']._serialized_end=2218
-  _globals['_REPORTSITESRESPONSE']._serialized_start=2220
-  _globals['_REPORTSITESRESPONSE']._serialized_end=2241
-  _globals['_PROXY']._serialized_start=2244
-  _globals['_PROXY']._serialized_end=2740
+  _globals['_DOMAIN']._serialized_end=942
+  _globals['_DOMAIN_REACH']._serialized_start=880
+  _globals['_DOMAIN_REACH']._serialized_end=942
+  _globals['_GETPROXYREQUEST']._serialized_start=944
+  _globals['_GETPROXYREQUEST']._serialized_end=961
+  _globals['_GETPROXYRESPONSE']._serialized_start=964
+  _globals['_GETPROXYRESPONSE']._serialized_end=1256
+  _globals['_GETPROXYRESPONSE_NODE']._serialized_start=1078
+  _globals['_GETPROXYRESPONSE_NODE']._serialized_end=1256
+  _globals['_GETPROXYRESPONSE_NODE_SITEERRORSENTRY']._serialized_start=1207
+  _globals['_GETPROXYRESPONSE_NODE_SITEERRORSENTRY']._serialized_end=1256
+  _globals['_LISTDOMAINSREQUEST']._serialized_start=1258
+  _globals['_LISTDOMAINSREQUEST']._serialized_end=1278
+  _globals['_LISTDOMAINSRESPONSE']._serialized_start=1280
+  _globals['_LISTDOMAINSRESPONSE']._serialized_end=1379
+  _globals['_DOMAINSTATUS']._serialized_start=1382
+  _globals['_DOMAINSTATUS']._serialized_end=1596
+  _globals['_RENEWDOMAINREQUEST']._serialized_start=1598
+  _globals['_RENEWDOMAINREQUEST']._serialized_end=1632
+  _globals['_RENEWDOMAINRESPONSE']._serialized_start=1634
+  _globals['_RENEWDOMAINRESPONSE']._serialized_end=1655
+  _globals['_FOLLOWSITESREQUEST']._serialized_start=1657
+  _globals['_FOLLOWSITESREQUEST']._serialized_end=1677
+  _globals['_SITETABLE']._serialized_start=1680
+  _globals['_SITETABLE']._serialized_end=2065
+  _globals['_SITETABLE_SITESENTRY']._serialized_start=1933
+  _globals['_SITETABLE_SITESENTRY']._serialized_end=1994
+  _globals['_SITETABLE_UPSTREAMSENTRY']._serialized_start=1996
+  _globals['_SITETABLE_UPSTREAMSENTRY']._serialized_end=2065
+  _globals['_UPSTREAM']._serialized_start=2067
+  _globals['_UPSTREAM']._serialized_end=2113
+  _globals['_SITE']._serialized_start=2116
+  _globals['_SITE']._serialized_end=2281
+  _globals['_SITE_PATHSENTRY']._serialized_start=2237
+  _globals['_SITE_PATHSENTRY']._serialized_end=2281
+  _globals['_SITECHANGES']._serialized_start=2283
+  _globals['_SITECHANGES']._serialized_end=2364
+  _globals['_SITEREPORT']._serialized_start=2367
+  _globals['_SITEREPORT']._serialized_end=2506
+  _globals['_SITEREPORT_SITESENTRY']._serialized_start=2462
+  _globals['_SITEREPORT_SITESENTRY']._serialized_end=2506
+  _globals['_REPORTSITESRESPONSE']._serialized_start=2508
+  _globals['_REPORTSITESRESPONSE']._serialized_end=2529
+  _globals['_PROXY']._serialized_start=2532
+  _globals['_PROXY']._serialized_end=3127
 # @@protoc_insertion_point(module_scope)

@@ -7,6 +7,7 @@ from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from swarmd.api.protos import objects_pb2 as _objects_pb2
 import builtins as _builtins
 import sys
@@ -114,6 +115,23 @@ class Domain(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    class _Reach:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _ReachEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[Domain._Reach.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        NO_ADDRESS: Domain._Reach.ValueType  # 0
+        SOME_ADDRESSES: Domain._Reach.ValueType  # 1
+        ALL_ADDRESSES: Domain._Reach.ValueType  # 2
+
+    class Reach(_Reach, metaclass=_ReachEnumTypeWrapper):
+        """The addresses of the name at which a node has answered the leader's own challenge."""
+
+    NO_ADDRESS: Domain.Reach.ValueType  # 0
+    SOME_ADDRESSES: Domain.Reach.ValueType  # 1
+    ALL_ADDRESSES: Domain.Reach.ValueType  # 2
+
     ID_FIELD_NUMBER: _builtins.int
     META_FIELD_NUMBER: _builtins.int
     FORMAT_FIELD_NUMBER: _builtins.int
@@ -126,6 +144,11 @@ class Domain(_message.Message):
     RETRY_AFTER_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
     SERVICE_ID_FIELD_NUMBER: _builtins.int
+    TEMPORARY_UNTIL_FIELD_NUMBER: _builtins.int
+    REACH_FIELD_NUMBER: _builtins.int
+    EXPEDITED_FIELD_NUMBER: _builtins.int
+    FAILURES_REFILLED_AT_FIELD_NUMBER: _builtins.int
+    CERTIFICATES_REFILLED_AT_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """The name."""
     format: _builtins.int
@@ -145,6 +168,18 @@ class Domain(_message.Message):
     error: _builtins.str
     service_id: _builtins.str
     """The service that has the name, or empty if none does."""
+    temporary_until: _builtins.float
+    """0.5.0 ignores the following fields, and their defaults are valid for its records.
+
+    The expiry of the temporary certificate, which the secret holds while `not_after` is 0.
+    """
+    reach: Global___Domain.Reach.ValueType
+    """The best result since the last certificate. Each improvement causes one early attempt."""
+    expedited: _builtins.bool
+    """The next attempt waits only for the CA's limits."""
+    failures_refilled_at: _builtins.float
+    """When `requested_from` will again allow the full number of failures, and of certificates."""
+    certificates_refilled_at: _builtins.float
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     def __init__(
@@ -162,10 +197,15 @@ class Domain(_message.Message):
         retry_after: _builtins.float = ...,
         error: _builtins.str = ...,
         service_id: _builtins.str = ...,
+        temporary_until: _builtins.float = ...,
+        reach: Global___Domain.Reach.ValueType = ...,
+        expedited: _builtins.bool = ...,
+        failures_refilled_at: _builtins.float = ...,
+        certificates_refilled_at: _builtins.float = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["meta", b"meta"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempted_at", b"attempted_at", "error", b"error", "failures", b"failures", "format", b"format", "id", b"id", "issuer", b"issuer", "meta", b"meta", "not_after", b"not_after", "not_before", b"not_before", "requested_from", b"requested_from", "retry_after", b"retry_after", "service_id", b"service_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempted_at", b"attempted_at", "certificates_refilled_at", b"certificates_refilled_at", "error", b"error", "expedited", b"expedited", "failures", b"failures", "failures_refilled_at", b"failures_refilled_at", "format", b"format", "id", b"id", "issuer", b"issuer", "meta", b"meta", "not_after", b"not_after", "not_before", b"not_before", "reach", b"reach", "requested_from", b"requested_from", "retry_after", b"retry_after", "service_id", b"service_id", "temporary_until", b"temporary_until"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -220,7 +260,7 @@ class GetProxyResponse(_message.Message):
         SITE_ERRORS_FIELD_NUMBER: _builtins.int
         hostname: _builtins.str
         version: _builtins.int
-        """The version of the settings that the node has applied, or failed to apply."""
+        """The version of the SiteTable that the node has applied, or failed to apply."""
         error: _builtins.str
         @_builtins.property
         def site_errors(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
@@ -321,6 +361,7 @@ class DomainStatus(_message.Message):
     ERRORS_FIELD_NUMBER: _builtins.int
     FAILURES_FIELD_NUMBER: _builtins.int
     PATH_FIELD_NUMBER: _builtins.int
+    PENDING_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     service_id: _builtins.str
     service_name: _builtins.str
@@ -334,6 +375,8 @@ class DomainStatus(_message.Message):
     """As in Domain."""
     path: _builtins.str
     """The path that the service has, such as /api, or empty for the rest of the name."""
+    pending: _builtins.bool
+    """A certificate is being obtained, or a working node has yet to load it."""
     @_builtins.property
     def errors(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -349,14 +392,49 @@ class DomainStatus(_message.Message):
         errors: _abc.Iterable[_builtins.str] | None = ...,
         failures: _builtins.int = ...,
         path: _builtins.str = ...,
+        pending: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["errors", b"errors", "expires_at", b"expires_at", "failures", b"failures", "issuer", b"issuer", "name", b"name", "next_attempt_at", b"next_attempt_at", "path", b"path", "redirect", b"redirect", "service_id", b"service_id", "service_name", b"service_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["errors", b"errors", "expires_at", b"expires_at", "failures", b"failures", "issuer", b"issuer", "name", b"name", "next_attempt_at", b"next_attempt_at", "path", b"path", "pending", b"pending", "redirect", b"redirect", "service_id", b"service_id", "service_name", b"service_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DomainStatus: _TypeAlias = DomainStatus  # noqa: Y015
+
+@_typing.final
+class RenewDomainRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RenewDomainRequest: _TypeAlias = RenewDomainRequest  # noqa: Y015
+
+@_typing.final
+class RenewDomainResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RenewDomainResponse: _TypeAlias = RenewDomainResponse  # noqa: Y015
 
 @_typing.final
 class FollowSitesRequest(_message.Message):
@@ -433,7 +511,7 @@ class SiteTable(_message.Message):
     format: _builtins.int
     """The version of this message, which is 1. If it is 0, the node must not run the proxy."""
     version: _builtins.int
-    """The version of the settings."""
+    """The latest version among the settings and the certificates."""
     thumbprint: _builtins.str
     include: _builtins.str
     proxy_protocol: _builtins.bool
@@ -524,7 +602,7 @@ class Site(_message.Message):
     redirect: _builtins.str
     """The name to redirect to, instead of proxying."""
     certificate: _builtins.bytes
-    """The PEM key and chain. Empty until the first one is issued."""
+    """The PEM key and chain. They are temporary, or empty, until the first one is issued."""
     include: _builtins.str
     @_builtins.property
     def paths(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:

@@ -49,6 +49,11 @@ class ProxyStub:
                 request_serializer=swarmd_dot_api_dot_protos_dot_proxy__pb2.ListDomainsRequest.SerializeToString,
                 response_deserializer=swarmd_dot_api_dot_protos_dot_proxy__pb2.ListDomainsResponse.FromString,
                 _registered_method=True)
+        self.RenewDomain = channel.unary_unary(
+                '/swarmd.v1.Proxy/RenewDomain',
+                request_serializer=swarmd_dot_api_dot_protos_dot_proxy__pb2.RenewDomainRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_proxy__pb2.RenewDomainResponse.FromString,
+                _registered_method=True)
         self.FollowSites = channel.unary_stream(
                 '/swarmd.v1.Proxy/FollowSites',
                 request_serializer=swarmd_dot_api_dot_protos_dot_proxy__pb2.FollowSitesRequest.SerializeToString,
@@ -84,6 +89,13 @@ class ProxyServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RenewDomain(self, request, context):
+        """Requests a new key and certificate now. ListDomains reports the outcome.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def FollowSites(self, request, context):
         """Streams the sites that the calling node must serve, followed by their changes.
         """
@@ -115,6 +127,11 @@ def add_ProxyServicer_to_server(servicer, server):
                     servicer.ListDomains,
                     request_deserializer=swarmd_dot_api_dot_protos_dot_proxy__pb2.ListDomainsRequest.FromString,
                     response_serializer=swarmd_dot_api_dot_protos_dot_proxy__pb2.ListDomainsResponse.SerializeToString,
+            ),
+            'RenewDomain': grpc.unary_unary_rpc_method_handler(
+                    servicer.RenewDomain,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_proxy__pb2.RenewDomainRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_proxy__pb2.RenewDomainResponse.SerializeToString,
             ),
             'FollowSites': grpc.unary_stream_rpc_method_handler(
                     servicer.FollowSites,
@@ -208,6 +225,33 @@ class Proxy:
             '/swarmd.v1.Proxy/ListDomains',
             swarmd_dot_api_dot_protos_dot_proxy__pb2.ListDomainsRequest.SerializeToString,
             swarmd_dot_api_dot_protos_dot_proxy__pb2.ListDomainsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RenewDomain(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/swarmd.v1.Proxy/RenewDomain',
+            swarmd_dot_api_dot_protos_dot_proxy__pb2.RenewDomainRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_proxy__pb2.RenewDomainResponse.FromString,
             options,
             channel_credentials,
             insecure,

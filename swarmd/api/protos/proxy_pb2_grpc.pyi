@@ -36,6 +36,8 @@ class ProxyStub:
     UpdateProxy: _grpc.UnaryUnaryMultiCallable[_proxy_pb2.ProxySettings, _proxy_pb2.ProxySettings]
     """Replaces the settings, unless their version is outdated."""
     ListDomains: _grpc.UnaryUnaryMultiCallable[_proxy_pb2.ListDomainsRequest, _proxy_pb2.ListDomainsResponse]
+    RenewDomain: _grpc.UnaryUnaryMultiCallable[_proxy_pb2.RenewDomainRequest, _proxy_pb2.RenewDomainResponse]
+    """Requests a new key and certificate now. ListDomains reports the outcome."""
     FollowSites: _grpc.UnaryStreamMultiCallable[_proxy_pb2.FollowSitesRequest, _proxy_pb2.SiteChanges]
     """Streams the sites that the calling node must serve, followed by their changes."""
     ReportSites: _grpc.UnaryUnaryMultiCallable[_proxy_pb2.SiteReport, _proxy_pb2.ReportSitesResponse]
@@ -49,6 +51,8 @@ class ProxyAsyncStub(ProxyStub):
     UpdateProxy: _aio.UnaryUnaryMultiCallable[_proxy_pb2.ProxySettings, _proxy_pb2.ProxySettings]  # type: ignore[assignment]
     """Replaces the settings, unless their version is outdated."""
     ListDomains: _aio.UnaryUnaryMultiCallable[_proxy_pb2.ListDomainsRequest, _proxy_pb2.ListDomainsResponse]  # type: ignore[assignment]
+    RenewDomain: _aio.UnaryUnaryMultiCallable[_proxy_pb2.RenewDomainRequest, _proxy_pb2.RenewDomainResponse]  # type: ignore[assignment]
+    """Requests a new key and certificate now. ListDomains reports the outcome."""
     FollowSites: _aio.UnaryStreamMultiCallable[_proxy_pb2.FollowSitesRequest, _proxy_pb2.SiteChanges]  # type: ignore[assignment]
     """Streams the sites that the calling node must serve, followed by their changes."""
     ReportSites: _aio.UnaryUnaryMultiCallable[_proxy_pb2.SiteReport, _proxy_pb2.ReportSitesResponse]  # type: ignore[assignment]
@@ -77,6 +81,14 @@ class ProxyServicer(metaclass=_abc_1.ABCMeta):
         request: _proxy_pb2.ListDomainsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_proxy_pb2.ListDomainsResponse, _abc.Awaitable[_proxy_pb2.ListDomainsResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def RenewDomain(
+        self,
+        request: _proxy_pb2.RenewDomainRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_proxy_pb2.RenewDomainResponse, _abc.Awaitable[_proxy_pb2.RenewDomainResponse]]:
+        """Requests a new key and certificate now. ListDomains reports the outcome."""
 
     @_abc_1.abstractmethod
     def FollowSites(

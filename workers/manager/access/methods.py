@@ -159,6 +159,7 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
         "FollowSites": _ADMIN,
         "GetProxy": _ADMIN,
         "ListDomains": _FILTERED,
+        "RenewDomain": _change(in_stack(_OPERATOR)),
         "ReportSites": _ADMIN,
         "UpdateProxy": _ADMIN_CHANGE,
     },

@@ -16,6 +16,7 @@ from swarmd.api.protos.deployments_pb2 import (
     StartOperationRequest,
 )
 from swarmd.api.protos.node_calls_pb2 import CallFrame
+from swarmd.api.protos.proxy_pb2 import RenewDomainRequest
 from swarmd.api.protos.signals_pb2 import SignalRequest
 from swarmd.api.releases import deployments
 from swarmd.rpc.node_calls import decode
@@ -52,6 +53,8 @@ class Change(NamedTuple):
 
 def find(tx: ReadTx, request: Any) -> Iterator[Any]:
     """Yield the existing objects that can belong to a stack and that the request names by ID."""
+    if isinstance(request, RenewDomainRequest) and (domain := tx.domains.get(request.name)):
+        yield from filter(None, [tx.services.get(domain.service_id)])
     for field, value in request.ListFields():
         if table := _TABLE_BY_FIELD.get(field.name):
             object_ids = [value] if isinstance(value, str) else dict.fromkeys(value)
@@ -90,7 +93,8 @@ def describe(tx: ReadTx, method: MethodDescriptor, request: Any) -> str:
         verb = f"send signal {request.signal} to" if request.signal else "reload"
     elif isinstance(request, api.UpdateServiceRequest) and request.rollback:
         verb = "roll back service"
-    names = list(dict.fromkeys(annotations(obj).name for obj in find(tx, request)))
+    objects = () if isinstance(request, RenewDomainRequest) else find(tx, request)
+    names = list(dict.fromkeys(annotations(obj).name for obj in objects))
     if isinstance(request, StartOperationRequest):
         verb = deployments.command(Deployment(action=request.action)).removeprefix("stack ")
         names += request.stacks

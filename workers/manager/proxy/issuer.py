@@ -2,7 +2,7 @@
 
 import asyncio
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
 from functools import partial
 from random import Random
@@ -20,14 +20,17 @@ from swarmd.security.certificates import BadCertificateError, key_pem, parse_cha
 from swarmd.store import Store, WriteTx, get_cluster
 from workers.manager.alerts.text import single_line
 from workers.manager.guard import Guard
-from workers.manager.proxy import acme_client, certificates, records, schedule
-from workers.manager.proxy.acme_client import OrderError
+from workers.manager.proxy import acme_client, certificates, reachability, records, schedule, status
+from workers.manager.proxy.acme_client import DeactivatedError, OrderError, UnreachableError
 from workers.manager.proxy.certificates import Bundle
 from workers.manager.proxy.records import Claim
 
 log = get_logger(__name__)
 _MAX_ORDERS: Final = 4
-_MAX_ERROR_CHARS: Final = 500
+_MAX_CHECKS: Final = 16
+_CHECK_SECONDS: Final = 4.0
+_MIN_CHECK_SECONDS: Final = 1.0  # limits the rate for all names together
+_MAX_ERROR_CHARS: Final = 2000  # enough for the link that unpauses the longest name
 _NODE_SECONDS: Final = 15.0  # for the nodes to load a new name, or to report to a new leader
 _POLL_SECONDS: Final = 60.0  # notices a change of the wall clock
 _RETRY_SECONDS: Final = 5.0
@@ -53,7 +56,7 @@ def prepare(tx: WriteTx, settings: ProxySettings, now: float, rng: Random) -> No
 
 
 class Issuer:
-    """The only writer of domain records and certificates."""
+    """The only writer of certificates."""
 
     def __init__(
         self,
@@ -72,6 +75,11 @@ class Issuer:
         self._guard = Guard("Issuer", store)
         self._orders: set[str] = set()
         self._waiting_since: dict[str, float] = {}
+        self._watched: set[str] = set()
+        self._checks = asyncio.Semaphore(_MAX_CHECKS)
+
+    def is_ordering(self, name: str) -> bool:
+        return name in self._orders
 
     async def run(self) -> None:
         """Keep the certificates valid until cancelled."""
@@ -120,11 +128,19 @@ class Issuer:
             await self._update(name, service_id=claim.service.id)
         if issuer.startswith(records.SECRET):
             await self._copy_secret(claim, now)
+            await self._ensure_handshake(claim, now)
+            await self._update(name, failures=0, expedited=False)  # These were about an order.
             return math.inf
+        if issuer != records.LOCAL:
+            await self._ensure_handshake(claim, now)
         due = schedule.due_at(domain, issuer, now, times.seconds(settings.meta.updated_at))
         if now < due:
-            if domain.issuer == issuer and (domain.requested_from != issuer or not domain.failures):
+            is_open = domain.requested_from == issuer and (domain.failures or domain.expedited)
+            if domain.issuer == issuer and not is_open:
                 await self._update(name, error="")  # The error was about another issuer.
+            elif name not in self._watched and self._awaits_node(name):
+                self._watched.add(name)
+                group.create_task(self._watch(name))
             return due
         if issuer == records.LOCAL:
             pem = certificates.issue_locally(records.read_secret(tx, records.LOCAL_CA), name, now)
@@ -132,30 +148,69 @@ class Issuer:
             return now
         return await self._start_order(claim, settings, group)
 
+    async def _ensure_handshake(self, claim: Claim, now: float) -> None:
+        """Give a name a temporary certificate, as the CA may be redirected to HTTPS."""
+        domain = self._read(name := claim.name)
+        if domain.not_after or now < domain.temporary_until:
+            return
+        authority = records.read_secret(self._store.view(), records.LOCAL_CA)
+        bundle = _parse_issued(certificates.issue_locally(authority, name, now), name)
+
+        def save(tx: WriteTx) -> None:
+            records.write_secret(tx, name, bundle.pem, self._rng)
+            records.write_domain(
+                tx, name, service_id=claim.service.id, temporary_until=bundle.not_after
+            )
+
+        await self._store.update(save)
+
+    def _awaits_node(self, name: str) -> bool:
+        """Return whether a failed order may be due to an address at which no node answers."""
+        domain = self._read(name)
+        has_failed = domain.service_id and domain.failures and domain.error
+        return bool(has_failed) and domain.reach < Domain.ALL_ADDRESSES
+
+    async def _watch(self, name: str) -> None:
+        """Expedite the next order whenever the name reaches the nodes better than before."""
+
+        def expedite(tx: WriteTx, reach: int) -> None:
+            if (tx.domains.get(name) or Domain()).error:
+                # The schedule starts again, since the CA may have cached the old records.
+                records.write_domain(tx, name, reach=reach, expedited=True, failures=0)
+
+        with self._guard:
+            await self._clock.sleep(_CHECK_SECONDS)
+            while self._awaits_node(name):
+                async with self._checks:
+                    await self._clock.sleep(_MIN_CHECK_SECONDS)
+                    thumbprint = records.settings(self._store.view()).thumbprint
+                    reach = await reachability.check(name, thumbprint)
+                if reach > self._read(name).reach:
+                    await self._persist(partial(self._store.update, partial(expedite, reach=reach)))
+                    self._changes.notify()
+                await self._clock.sleep(_CHECK_SECONDS)
+        self._watched.discard(name)
+
     async def _start_order(
         self, claim: Claim, settings: ProxySettings, group: asyncio.TaskGroup
     ) -> float:
         """Order a certificate if it can succeed, and return when to look at the name again."""
         name, issuer, now = claim.name, claim.issuer, self._clock.now()
         if reason := proxy_settings.why_no_acme(settings):
-            await self._fail(claim, reason)
+            await self._fail(claim, reason, expedited=False)
         elif (ready_at := self._nodes_ready_at(name, now)) > now:
             return ready_at
         elif not any(self._serving(name)):
             await self._fail(claim, _NO_NODE)
         elif len(self._orders) < _MAX_ORDERS:
-            domain = self._read(name)
-            # The attempt is stored first, so that it counts even if this manager crashes.
-            await self._update(
-                name,
-                service_id=claim.service.id,
-                requested_from=issuer,
-                attempted_at=now,
-                failures=domain.failures + 1 if domain.requested_from == issuer else 1,
-                retry_after=0,
-            )
-            self._waiting_since.pop(name, None)
+            attempt = schedule.count_attempt(self._read(name), issuer, now)
             self._orders.add(name)
+            try:  # The attempt is stored first, so that it counts even if this manager crashes.
+                await self._update(name, service_id=claim.service.id, **attempt)
+            except Exception:
+                self._orders.discard(name)
+                raise
+            self._waiting_since.pop(name, None)
             group.create_task(self._order(claim, settings))
         return math.inf
 
@@ -173,19 +228,38 @@ class Issuer:
                 pem = await run_in_daemon_thread(
                     partial(acme_client.obtain, settings, key, claim.name)
                 )
-                record = partial(self._save, claim, _parse_issued(pem, claim.name), claim.issuer)
+                bundle = _parse_issued(pem, claim.name)
             except OrderError as error:
-                retry_after = self._clock.now() + error.wait_seconds
-                record = partial(self._fail, claim, str(error), retry_after=retry_after)
-            while True:  # A certificate counts against the CA's limits, so it must not be lost.
-                try:
-                    await record()
-                    break
-                except SwarmError as error:
-                    log.warning("failed to store a domain", extra=fields(reason=error))
-                    await self._clock.sleep(_RETRY_SECONDS)
+                await self._persist(partial(self._fail_order, claim, error, key))
+            else:  # A certificate counts against the CA's limits, so it must not be lost.
+                budgets = schedule.count_certificate(self._read(claim.name), self._clock.now())
+                await self._persist(partial(self._save, claim, bundle, claim.issuer, **budgets))
         self._orders.discard(claim.name)
         self._changes.notify()
+
+    async def _persist(self, write: Callable[[], Awaitable[None]]) -> None:
+        while True:
+            try:
+                return await write()
+            except SwarmError as error:
+                log.warning("failed to store a domain", extra=fields(reason=error))
+                await self._clock.sleep(_RETRY_SECONDS)
+
+    async def _fail_order(self, claim: Claim, error: OrderError, account_key: bytes) -> None:
+        reason, now = str(error), self._clock.now()
+
+        def replace_account(tx: WriteTx) -> None:
+            if records.read_secret(tx, records.ACCOUNT_KEY) == account_key:  # once for all names
+                key, settings = key_pem(certificates.new_key()), tx.proxies.copy(proxy_settings.ID)
+                records.write_secret(tx, records.ACCOUNT_KEY, key, self._rng)
+                settings.thumbprint = acme_client.thumbprint(key)
+                tx.proxies.update(settings)
+
+        if isinstance(error, DeactivatedError):
+            await self._store.update(replace_account)
+        elif isinstance(error, UnreachableError):
+            reason = status.with_down_nodes(self._store.view(), reason)
+        await self._fail(claim, reason, retry_after=now + error.wait_seconds)
 
     async def _copy_secret(self, claim: Claim, now: float) -> None:
         """Serve a copy of the user's certificate, so that an invalid version replaces nothing."""
@@ -210,7 +284,7 @@ class Issuer:
         else:
             await self._update(claim.name, error="")
 
-    async def _save(self, claim: Claim, bundle: Bundle, issuer: str) -> None:
+    async def _save(self, claim: Claim, bundle: Bundle, issuer: str, **budgets: float) -> None:
         def save(tx: WriteTx) -> None:
             records.write_secret(tx, claim.name, bundle.pem, self._rng)
             records.write_domain(
@@ -224,6 +298,10 @@ class Issuer:
                 attempted_at=self._clock.now(),
                 failures=0,
                 error="",
+                expedited=False,
+                reach=Domain.NO_ADDRESS,
+                retry_after=0,
+                **(budgets or {"failures_refilled_at": 0, "certificates_refilled_at": 0}),
             )
 
         await self._store.update(save)

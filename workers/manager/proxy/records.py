@@ -113,6 +113,12 @@ def read_secret(tx: ReadTx, name: str) -> bytes:
     return b"" if secret is None else secret.spec.data
 
 
+def site_version(tx: ReadTx, name: str) -> int:
+    """Return the first version of the table with these settings and the name's certificate."""
+    secret = _find_secret(tx, name) or api.Secret()
+    return max(settings(tx).meta.version.index, secret.meta.version.index)
+
+
 def write_secret(tx: WriteTx, name: str, data: bytes, rng: Random) -> None:
     """Replace one of the proxy's own secrets, or delete it if the data is empty."""
     if (old := _find_secret(tx, name)) is None:

@@ -1,7 +1,8 @@
 """The Proxy gRPC service, and the leader component behind it."""
 
 import copy
-from collections.abc import AsyncIterator, Iterator
+import math
+from collections.abc import AsyncIterator, Callable, Iterator
 from random import Random
 from typing import Any, Final
 
@@ -9,12 +10,15 @@ from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.networking import proxy_settings
 from swarmd.api.protos.proxy_pb2 import (
+    Domain,
     FollowSitesRequest,
     GetProxyRequest,
     GetProxyResponse,
     ListDomainsRequest,
     ListDomainsResponse,
     ProxySettings,
+    RenewDomainRequest,
+    RenewDomainResponse,
     ReportSitesResponse,
     SiteChanges,
     SiteReport,
@@ -28,7 +32,7 @@ from swarmd.errors import FailedPreconditionError, OutOfSequenceError
 from swarmd.rpc.authorize import get_caller
 from swarmd.store import ReadTx, Select, Store, Updated, Watcher, WriteTx
 from workers.manager.guard import Guard
-from workers.manager.proxy import records, status
+from workers.manager.proxy import records, schedule, status
 
 _PAUSE_SECONDS: Final = 0.05
 _MAX_MESSAGE_BYTES: Final = 1 << 20
@@ -47,6 +51,7 @@ class ProxyApi(ProxyServicer):
         self._plan: Watched[_Plan | None] = Watched(None)
         self._reports: dict[str, SiteReport] = {}
         self._changes = Changes()
+        self._is_ordering: Callable[[str], bool] = lambda _: False
 
     async def GetProxy(self, request: GetProxyRequest, context: Any) -> GetProxyResponse:
         tx = self._store.view()
@@ -75,7 +80,20 @@ class ProxyApi(ProxyServicer):
         return await self._store.update(update)
 
     async def ListDomains(self, request: ListDomainsRequest, context: Any) -> ListDomainsResponse:
-        return status.of_domains(self._store.view(), self._reports, self._clock.now())
+        response = status.of_domains(self._store.view(), self._reports, self._clock.now())
+        for row in response.domains if self._is_enabled() else ():
+            row.pending = self._is_pending(row.name, row.next_attempt_at)
+        return response
+
+    async def RenewDomain(self, request: RenewDomainRequest, context: Any) -> RenewDomainResponse:
+        def expedite(tx: WriteTx) -> None:
+            if reason := _why_no_renewal(tx, request.name, self._clock.now()):
+                raise FailedPreconditionError(f"cannot renew {request.name[:253]}: {reason}")
+            records.write_domain(tx, request.name, expedited=True)
+
+        await self._store.update(expedite)
+        self._changes.notify()
+        return RenewDomainResponse()
 
     async def ReportSites(self, request: SiteReport, context: Any) -> ReportSitesResponse:
         if self._store.view().nodes.get(node_id := get_caller(context).node_id) is not None:
@@ -113,6 +131,7 @@ class ProxyApi(ProxyServicer):
             from workers.manager.proxy.issuer import Issuer  # noqa: PLC0415 - as above
 
             issuer = Issuer(self._store, self._clock, self._rng, self._changes, self._serving)
+            self._is_ordering = issuer.is_ordering
             async with (
                 background(self._guard.follow(self._follow_sites, *_SELECTS)),
                 background(issuer.run()),
@@ -125,7 +144,7 @@ class ProxyApi(ProxyServicer):
             tx = self._store.view()
             with self._guard:
                 selected = {node.id: nodes.is_drained(node) for node in status.selected_nodes(tx)}
-                self._plan.set((records.site_table(tx), selected))
+                self._plan.set((_table_to_send(tx), selected))
             self._reports = {
                 key: report for key, report in self._reports.items() if tx.nodes.get(key)
             }
@@ -139,6 +158,12 @@ class ProxyApi(ProxyServicer):
     def _selected(self) -> dict[str, bool]:
         return {} if self._plan.value is None else self._plan.value[1]
 
+    def _is_pending(self, name: str, next_attempt_at: float) -> bool:
+        domain, serving = self._store.view().domains.get(name) or Domain(), self._serving(name)
+        is_due = domain.expedited and next_attempt_at <= self._clock.now()
+        is_new = bool(serving) and not (domain.not_after or domain.error)
+        return is_due or is_new or self._is_ordering(name) or not all(serving)
+
     def _serving(self, name: str) -> list[bool]:
         """Return whether each selected node that may accept connections has loaded a name."""
         selected = filter(None, map(self._store.view().nodes.get, self._selected()))
@@ -147,7 +172,41 @@ class ProxyApi(ProxyServicer):
             for node in selected
             if not nodes.is_down(node) and kinds.reads(node, proxy_settings.ID)
         )
-        return [name in report.sites for report in reports if not report.error]
+        version = records.site_version(self._store.view(), name)
+        return [
+            name in report.sites and report.version >= version
+            for report in reports
+            if not report.error
+        ]
+
+
+def _table_to_send(tx: ReadTx) -> SiteTable:
+    """Return the sites, with a version whose report confirms that a node has their certificates."""
+    table = records.site_table(tx)
+    for name in table.sites:
+        table.version = max(table.version, records.site_version(tx, name))
+    return table
+
+
+def _why_no_renewal(tx: ReadTx, name: str, now: float) -> str:
+    settings, claim, domain = (
+        records.settings(tx),
+        records.claims(tx).get(name),
+        tx.domains.get(name),
+    )
+    if not settings.enabled:
+        return "the proxy is not enabled: run `swarmctl proxy enable`"
+    # The caller's role was checked for the service in the record.
+    if claim is None or domain is None or domain.service_id != claim.service.id:
+        return "no service has this domain: see `swarmctl domain ls`"
+    if claim.issuer.startswith(records.SECRET):
+        secret = claim.issuer.removeprefix(records.SECRET)
+        return f"it has your own certificate: pass a new one to `swarmctl secret update {secret}`"
+    if (seconds := schedule.allowed_at(domain, claim.issuer, now) - now) > 0:
+        hours, minutes = divmod(math.ceil(seconds / 60), 60)
+        wait = f"{hours} h {minutes} min" if hours else f"{minutes} min"
+        return f"the CA's rate limit is reached: try again in {wait}"
+    return "" if claim.issuer == records.LOCAL else proxy_settings.why_no_acme(settings)
 
 
 def _check_ports(tx: ReadTx) -> None:

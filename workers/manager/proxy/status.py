@@ -1,5 +1,6 @@
 """Describe the state of the proxy's nodes and domains."""
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Final
@@ -86,7 +87,7 @@ def of_domains(tx: ReadTx, reports: Mapping[str, SiteReport], now: float) -> Lis
             redirect=claim.redirect,
             issuer=issuer,
             expires_at=domain.not_after,
-            failures=domain.failures,
+            failures=domain.failures or int(domain.expedited),
             errors=[*filter(None, [domain.error]), *site_errors(claim.name)],
         )
         if owner.id != claim.service.id:
@@ -97,6 +98,22 @@ def of_domains(tx: ReadTx, reports: Mapping[str, SiteReport], now: float) -> Lis
             status.next_attempt_at = schedule.due_at(domain, issuer, now, changed_at)
         response.domains.append(status)
     return response
+
+
+def with_down_nodes(tx: ReadTx, error: str) -> str:
+    """Begin the CA's connection error with the nodes that may have caused it.
+
+    The public address of a node can be unknown, so any is suspect unless the error has its address.
+    """
+    down = [node for node in selected_nodes(tx) if nodes.is_down(node)]
+    named = [
+        node
+        for node in down
+        if node.status.addr and re.search(rf"\b{re.escape(node.status.addr)}\b", error)
+    ]
+    advice = "this node is down, so start it or remove any DNS record with its address"
+    hostnames = sorted(node.description.hostname or node.id for node in named or down)
+    return "; ".join([*_by_error((hostname, advice) for hostname in hostnames), error])
 
 
 def _by_error(errors: Iterable[tuple[str, str]]) -> list[str]:

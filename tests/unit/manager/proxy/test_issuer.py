@@ -11,7 +11,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import nodes
-from swarmd.api.protos.proxy_pb2 import Domain, ProxySettings, Site, SiteTable
+from swarmd.api.protos.proxy_pb2 import Domain, ProxySettings, RenewDomainRequest, Site, SiteTable
 from swarmd.concurrency import time_limit
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, OutOfSequenceError
 from swarmd.store import MemoryBackend, Store
@@ -21,7 +21,7 @@ from tests.support.paths import ROOT
 from tests.support.store_helpers import add
 from workers.manager.alerts.detection import observe_domain
 from workers.manager.control import references
-from workers.manager.proxy import certificates, records, server
+from workers.manager.proxy import acme_client, certificates, reachability, records, server
 from workers.manager.proxy.server import ProxyApi
 
 DAY, NAME = 86400, "shop.internal"
@@ -95,6 +95,57 @@ async def test_own_certificate_alerts_again_in_its_last_days(leader: Leader):
     assert "expires in 20 days" in alerts["7"]
     assert "swarmctl secret update tls" in alerts["7"]
     assert {"3", "2", "1", "0"} <= alerts.keys()
+
+
+async def fail_orders(leader: Leader, monkeypatch, error: Exception, reach: int = 0) -> list[bytes]:
+    """Deploy a name that the CA refuses. The result collects the account key of each order."""
+    keys, url = [], "https://ca.test/dir"
+
+    def obtain(settings: ProxySettings, key: bytes, name: str) -> bytes:
+        keys.append(key)
+        raise error
+
+    async def check(name: str, thumbprint: str) -> int:
+        return reach
+
+    monkeypatch.setattr(acme_client, "obtain", obtain)
+    monkeypatch.setattr(reachability, "check", check)
+    monkeypatch.setattr(leader.api, "_serving", lambda _: [True])
+    labels = {"swarmd.domains": NAME, "swarmd.domain-ca": "acme"}
+    await add(leader.store, builders.service(labels=labels))
+    settings = ProxySettings(enabled=True, acme_directory=url, accepted_directory=url)
+    await leader.api.UpdateProxy(settings, None)
+    await leader.wait(lambda: leader.domain.error, 0.01)
+    return keys
+
+
+async def test_name_that_only_the_leader_reaches_is_retried_early_once(leader: Leader, monkeypatch):
+    error = acme_client.OrderError(f"https://ca.test/unpause?jwt={'x' * 900}")
+    orders = await fail_orders(leader, monkeypatch, error, Domain.ALL_ADDRESSES)
+    await leader.wait(lambda: len(orders) == 2, 0.1)
+    early = leader.domain
+
+    await leader.wait(lambda: len(orders) == 3, 5)
+
+    assert early.reach == Domain.ALL_ADDRESSES
+    assert leader.domain.attempted_at - early.attempted_at >= 60
+    assert leader.domain.error == str(error)
+
+
+async def test_deactivated_account_is_replaced(leader: Leader, monkeypatch):
+    keys = await fail_orders(leader, monkeypatch, acme_client.DeactivatedError("deactivated"))
+    thumbprint = records.site_table(leader.store.view()).thumbprint
+
+    await leader.wait(lambda: len(keys) > 1)
+
+    assert acme_client.thumbprint(keys[0]) != acme_client.thumbprint(keys[1]) == thumbprint
+
+
+async def test_renewal_on_request_obeys_the_ca(leader: Leader, monkeypatch):
+    await fail_orders(leader, monkeypatch, acme_client.OrderError("limited", 5400))
+    for name, reason in ((NAME, "try again in 1 h 30 min"), ("other.test", "no service has")):
+        with pytest.raises(FailedPreconditionError, match=reason):
+            await leader.api.RenewDomain(RenewDomainRequest(name=name), None)
 
 
 async def test_service_cannot_mount_the_proxys_keys(leader: Leader):

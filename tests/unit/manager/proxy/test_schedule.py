@@ -5,7 +5,14 @@ from random import Random
 import pytest
 
 from swarmd.api.protos.proxy_pb2 import Domain
-from workers.manager.proxy.schedule import due_at, forgets_at, warns_at
+from workers.manager.proxy.schedule import (
+    allowed_at,
+    count_attempt,
+    count_certificate,
+    due_at,
+    forgets_at,
+    warns_at,
+)
 
 DAY, HOUR, NOW, CA = 86400, 3600, 1_800_000_000, "https://ca.test/dir"
 
@@ -63,3 +70,44 @@ def test_own_certificate_warns_before_it_expires(days: int, remaining: int):
 def test_unused_name_keeps_its_certificate_and_backoff():
     assert forgets_at(issued(90)) == NOW + 90 * DAY
     assert forgets_at(Domain(attempted_at=NOW, failures=3)) == NOW + DAY
+
+
+def apply(domain: Domain, values: dict) -> None:
+    for field, value in values.items():
+        setattr(domain, field, value)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_early_attempts_stay_within_the_budget(seed: int):
+    rng, now, domain, tokens = Random(seed), NOW, Domain(), 5.0
+    for _ in range(100):
+        domain.expedited = is_early = rng.random() < seed / 9
+        due = max(now, due_at(domain, CA, now, 0))
+        tokens, now = min(5, tokens + (due - now) / 720) - 1, due
+        apply(domain, count_attempt(domain, CA, now))
+        assert tokens > -1e-6
+        assert is_early or allowed_at(domain, CA, now) <= now
+
+
+def test_budget_does_not_delay_the_schedule():
+    now, domain, minutes = NOW, Domain(), []
+    for _ in range(8):
+        now = max(now, due_at(domain, CA, now, 0))
+        apply(domain, count_attempt(domain, CA, now))
+        minutes.append((now - NOW) / 60)
+    assert minutes == [0, 1, 6, 21, 41, 61, 81, 141]
+
+
+def test_sixth_new_key_waits_for_the_weekly_limit():
+    domain = issued(90)
+    for _ in range(5):
+        assert allowed_at(domain, CA, NOW) <= NOW
+        apply(domain, count_attempt(domain, CA, NOW))
+        apply(domain, count_certificate(domain, NOW))
+    assert allowed_at(domain, CA, NOW) == NOW + 7 * DAY / 5
+
+
+def test_failed_replacement_of_a_key_is_retried():
+    domain = issued(90)
+    apply(domain, count_attempt(domain, CA, NOW))
+    assert due_at(domain, CA, NOW, 0) == NOW + 60
