@@ -26,7 +26,7 @@ from cryptography import x509
 
 from tests.support.cluster import wait
 from tests.support.namespaces import enter_network_namespace
-from tests.support.networks import Host
+from tests.support.networks import Host, NetNode
 
 _ACME_PORT, _MANAGEMENT_PORT, _DNS_PORT, _DNS_MANAGEMENT_PORT = 14000, 15000, 8053, 8055
 _TIMEOUT_SECONDS = 20
@@ -160,9 +160,10 @@ class Pebble:
         """Run the servers. Each run has a new root, and no accounts or DNS records."""
         configure(self._directory, self.host.address, lifetime)
         disabled = ("defaultIPv4", "defaultIPv6", "http01", "https01", "tlsalpn01")
+        dns = f"-dns01=:{_DNS_PORT},{self.host.address}:53"
         self._client = Client(self.host, self.ca_file.read_text())
         with (
-            self._process("pebble-challtestsrv", *(f"-{name}=" for name in disabled)),
+            self._process("pebble-challtestsrv", dns, *(f"-{name}=" for name in disabled)),
             self._process("pebble", "-config=pebble.json", f"-dnsserver=127.0.0.1:{_DNS_PORT}"),
         ):
             address = self.host.address
@@ -183,6 +184,18 @@ class Pebble:
                 yield
             finally:
                 process.kill()
+
+
+class ResolvingNode(NetNode):
+    """A node that uses the CA's name server. Other nodes cannot resolve their domains."""
+
+    def __init__(self, host: Host, ca: Pebble, *options: str) -> None:
+        super().__init__(host, *options)
+        (self.root / "resolv.conf").write_text(f"nameserver {ca.host.address}\n")
+
+    def argv(self, command: str = "run", *options: str) -> list[str]:
+        script = f'mount --bind {self.root}/resolv.conf /etc/resolv.conf; exec "$@"'
+        return ["unshare", "--mount", "sh", "-ec", script, "-", *super().argv(command, *options)]
 
 
 @contextlib.contextmanager

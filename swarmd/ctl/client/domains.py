@@ -1,20 +1,39 @@
 """Read the state of domains, and warn about those of a deployment that will not be served."""
 
+import asyncio
+import time
+from collections.abc import Callable
 from typing import Final
 
 from swarmd import api
-from swarmd.api.protos.proxy_pb2 import ListDomainsRequest, ListDomainsResponse
+from swarmd.api.protos.proxy_pb2 import DomainStatus, ListDomainsRequest, ListDomainsResponse
 from swarmd.api.settings import options
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.older_releases import call_or_explain
 
 UNSUPPORTED: Final = "the manager has no HTTPS proxy: upgrade all managers to 0.5.0"
+_POLL_SECONDS: Final = 0.2
 
 
 async def list_domains(control: Control) -> ListDomainsResponse:
     call = control.proxy.ListDomains(ListDomainsRequest())
     response: ListDomainsResponse = await call_or_explain(call, UNSUPPORTED)
     return response
+
+
+async def wait_for_domains(
+    control: Control, select: Callable[[DomainStatus], bool], seconds: float
+) -> tuple[list[DomainStatus], list[str]]:
+    """Return the selected rows and the proxy's problems, once none is pending or the time is up."""
+    deadline = time.monotonic() + seconds
+    while True:
+        response = await list_domains(control)
+        rows = list(filter(select, response.domains))
+        for row in rows:  # 0.5.0 does not set the field.
+            row.pending |= not (row.expires_at or row.errors or response.problems)
+        if not any(row.pending for row in rows) or time.monotonic() >= deadline:
+            return rows, list(response.problems)
+        await asyncio.sleep(_POLL_SECONDS)
 
 
 async def check_domains(control: Control, *specs: api.ServiceSpec) -> list[str]:

@@ -7,14 +7,19 @@ from typing import Any, Final
 import click
 
 from swarmd.api.display.domains import awaits_retry, display_issuer
-from swarmd.api.protos.proxy_pb2 import DomainStatus
+from swarmd.api.networking import domain_names
+from swarmd.api.protos.proxy_pb2 import DomainStatus, RenewDomainRequest
 from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.domains import list_domains
+from swarmd.ctl.client.domains import list_domains, wait_for_domains
+from swarmd.ctl.client.older_releases import call_or_explain
 from swarmd.ctl.output.formats import list_format_option, show_list
-from swarmd.ctl.output.render import format_duration
+from swarmd.ctl.output.render import echo_wrapped, format_duration
 from swarmd.ctl.output.table import printable_text
+from swarmd.errors import NotFoundError
 
+_RENEW_SECONDS: Final = 60.0
+_NO_RENEWAL: Final = "the manager cannot renew a domain on request: upgrade all managers to 0.6.0"
 _COLUMNS: Final = {
     "Domain": "DOMAIN",
     "Service": "SERVICE",
@@ -28,7 +33,7 @@ _COLUMNS: Final = {
 
 @click.group(cls=AliasedGroup)
 def domain() -> None:
-    """List domains and their certificates"""
+    """List domains and renew their certificates"""
 
 
 @domain.command(examples="swarmctl domain ls --format '{{.Domain}} {{.Expires}}'")
@@ -46,6 +51,38 @@ async def ls(control: Control, output_format: str) -> None:
     )
     for problem in () if response.domains else response.problems:
         click.echo(f"Warning: {printable_text(problem)}", err=True)
+
+
+@domain.command(examples="swarmctl domain renew shop.example.com")
+@click.argument("name")
+@with_control
+async def renew(control: Control, name: str) -> int:
+    """Request a new key and certificate now
+
+    Use it to retry after a failure, or to replace a key. The old certificate is served until the
+    new one arrives, and is not revoked. The CA's rate limits apply.
+    """
+    try:
+        name = domain_names.parse_name(name)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="NAME") from error
+    await call_or_explain(control.proxy.RenewDomain(RenewDomainRequest(name=name)), _NO_RENEWAL)
+    rows, problems = await wait_for_domains(control, lambda row: row.name == name, _RENEW_SECONDS)
+    if not rows:
+        raise NotFoundError("domain", name)
+    status = rows[0]
+    if status.pending or status.failures:
+        outcome = "is still in progress" if status.pending else "failed, and will be retried"
+        click.echo(f"Error: the renewal of {name} {outcome}", err=True)
+        echo_wrapped(
+            _fields(status, problems)["Error"] or "see `swarmctl domain ls`", "  ", err=True
+        )
+        return 1
+    for problem in (*problems, *status.errors):
+        echo_wrapped(problem, "Warning: ", err=True)
+    expiry = time.strftime("%Y-%m-%d %H:%M", time.localtime(status.expires_at))
+    click.echo(f"Renewed {name} with a new key, valid until {expiry}")
+    return 0
 
 
 def _fields(status: DomainStatus, problems: list[str]) -> dict[str, Any]:

@@ -4,10 +4,11 @@ import json
 
 from tests.integration.https.sites import OPTIONS, Cluster, include, is_listening, single_node
 from tests.interop.net_nodes import UpgradableNetNode
+from tests.support.acme import Client, pebble
 from tests.support.networks import Lan, NetNode
 from tests.support.paths import ROOT
 from tests.support.quorum import join_environment
-from tests.support.releases import check_out, install_release, switch_release
+from tests.support.releases import RELEASES, check_out, install_release, switch_release
 from tests.support.unix_users import NAMES, User, open_to_users
 
 URL = "https://shop.internal"
@@ -45,7 +46,9 @@ def test_sites_are_served_while_nodes_run_0_5_0(net: Lan, tmp_path):
         UpgradableNetNode(net.host(), "--hostname=node1", *OPTIONS) as manager,
         UpgradableNetNode(net.host(), "--hostname=node2", *OPTIONS) as worker,
     ):
-        old = install_release(check_out("8a61b32c", manager.root / "source"), manager.root / "old")
+        old = install_release(
+            check_out(RELEASES["0.5.0"], manager.root / "source"), manager.root / "old"
+        )
         new, cluster = install_release(ROOT, manager.root / "new"), Cluster(manager, net.host())
         for node in (manager, worker):
             node.use(old)
@@ -76,6 +79,31 @@ def test_sites_are_served_while_nodes_run_0_5_0(net: Lan, tmp_path):
             ("proxy", "enable", "--proxy-protocol", "--trusted-proxy=192.0.2.1"),
         ):
             assert "needs swarmd 0.6.0 on every node: upgrade node2" in cluster.fails(*command)
+
+
+def test_failed_name_of_an_older_manager(net: Lan):
+    with pebble(net.host()) as ca, UpgradableNetNode(net.host(), *OPTIONS) as node:
+        old = install_release(check_out(RELEASES["0.5.0"], node.root / "source"), node.root / "old")
+        new, cluster = install_release(ROOT, node.root / "new"), Cluster(node, net.host())
+        node.use(old)
+        node.start()
+        cluster.ctl("proxy", "enable", *ca.options)
+        cluster.create("web", "shop.internal,shop.test")
+        output = NetNode.ctl(node, "service", "update", "web").stderr  # the current client
+        assert f"Serving {URL}\nWarning: https://shop.test has no valid certificate" in output
+        output = NetNode.ctl(node, "domain", "renew", "shop.test").stderr
+        assert "upgrade all managers to 0.6.0" in output
+
+        switch_release(node, new)
+        temporary = cluster.get("https://shop.test").certificate
+        switch_release(node, old)
+        assert cluster.domains()["shop.test"]["Expires"] == ""
+        switch_release(node, new)
+
+        assert cluster.get("https://shop.test").certificate == temporary
+        ca.set_addresses("shop.test", node.host.address)
+        cluster.ctl("domain", "renew", "shop.test")
+        Client(cluster.outside, ca.root).wait(node.host.address, "https://shop.test")
 
 
 def test_restore_keeps_the_certificates(net: Lan, tmp_path):
@@ -115,3 +143,11 @@ def test_deployer_sees_only_its_domains_and_sets_no_include(net: Lan):
         assert "BEGIN CERTIFICATE" in user.output("proxy", "ca")
         for command in (("include", "--domain=shop.internal", "-"), ("include",), ("disable",)):
             assert "admin" in user.ctl("proxy", *command, stdin="root /;").stderr
+
+        viewer = User(node, NAMES[1]).grant("viewer")
+        for caller, name in ((viewer, "shop.internal"), (user, "blog.internal")):
+            assert "permission denied" in caller.ctl("domain", "renew", name).stderr
+        before = cluster.get(URL).certificate
+        user.output("domain", "renew", "shop.internal")
+        assert cluster.get(URL).certificate != before
+        assert "renew domain shop.internal" in cluster.ctl("explain", "shop_web")

@@ -1,11 +1,13 @@
 """The `swarmctl service create`, `update`, `scale` and `rollback` commands."""
 
 import asyncio
+import contextlib
 from collections.abc import Iterable
 from typing import Any
 
 import click
 from click.core import ParameterSource
+from grpc import aio
 
 from swarmd import api
 from swarmd.api import labels, networks, services
@@ -47,6 +49,7 @@ from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.advice import check_constraints, check_listen_addresses
 from swarmd.ctl.rollout.converge import converge
 from swarmd.ctl.rollout.scaling import Slots, find_failed_slots
+from swarmd.ctl.rollout.urls import show_urls
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc import rollbacks
 
@@ -86,13 +89,14 @@ async def create(
     _print_warnings(service_warnings.of_spec(spec))
     _print_warnings(replica_data.scaling_warnings(api.ServiceSpec(), spec))
     await _warn_about_placement_and_ports(control, response.service.spec)
-    return (
-        0
-        if detach
-        else await converge(
-            control, [response.service.id], timeout_seconds, quiet=quiet, done="Created"
-        )
+    if detach:
+        return 0
+    status = await converge(
+        control, [response.service.id], timeout_seconds, quiet=quiet, done="Created"
     )
+    if not status:
+        await show_urls(control, [spec], timeout_seconds, quiet=quiet)
+    return status
 
 
 async def _resolve_references(
@@ -209,9 +213,14 @@ async def update(
     if services.rolling_back(service) and not is_rollback:  # the change may have left it running
         current = await resolve(control, "service", service.id)
         is_rollback = current.spec_version == service.spec_version
-    return await converge(
+    status = await converge(
         control, [service.id], timeout_seconds, quiet=quiet, is_rollback=is_rollback, done=done
     )
+    if not status:
+        with contextlib.suppress(aio.AioRpcError, SwarmError):  # the update has succeeded
+            current = await resolve(control, "service", service.id)
+            await show_urls(control, [current.spec], timeout_seconds, quiet=quiet)
+    return status
 
 
 def _has_other_flags(flags: dict[str, Any]) -> bool:

@@ -17,6 +17,7 @@ from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options
+from swarmd.ctl.rollout.urls import show_urls
 
 
 async def preview(
@@ -55,7 +56,12 @@ async def run(
             await add_specs(request)
         return await older_managers.deploy(control, request, options)
 
-    return await run_deployment(control, request, options, deploy_from_client, add_specs)
+    status = await run_deployment(control, request, options, deploy_from_client, add_specs)
+    if not (status or options.detach):
+        await show_urls(
+            control, desired.services.values(), options.timeout_seconds, quiet=options.quiet
+        )
+    return status
 
 
 async def _print_deploy_warnings(
