@@ -32,6 +32,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
             next_event.wait()
             self.wfile.write(b"data: second\n\n")
             return
+        if self.path == "/large":
+            self.wfile.write(b" " * (60 << 20))
         if self.path == "/next":
             next_event.set()
         self.wfile.write(json.dumps({**self.headers, "size": size, "pid": os.getpid()}).encode())

@@ -1,6 +1,7 @@
 """The life of a node's nginx: its start, crashes, upgrades, reboots and end."""
 
 import contextlib
+import json
 import os
 import shutil
 import signal
@@ -16,10 +17,12 @@ from tests.integration.https.sites import (
     Cluster,
     is_listening,
     nginx_master,
+    single_node,
 )
 from tests.support import disks
 from tests.support.cluster import wait
 from tests.support.networks import Host, Lan, NetNode
+from workers.agent.networks.proxy.config import TEMPORARY_DIRECTORY
 
 URL = "https://shop.internal"
 
@@ -147,3 +150,36 @@ def test_full_disk_blocks_no_new_certificate(net: Lan, cluster: Cluster):
         ballast.unlink()
         cache = StateDir(worker.state_dir).proxy_sites
         wait(lambda: b"PRIVATE KEY" in cache.read_bytes(), "the cache")
+
+
+def test_site_follows_a_release_while_its_agent_is_down(net: Lan, cluster: Cluster):
+    with NetNode(net.host(), *OPTIONS) as worker:
+        worker.join(cluster.manager.address, cluster.manager.worker_token)
+        cluster.ctl("proxy", "enable")
+        cluster.create("web", "shop.internal", "--replicas=2", "--constraint=node.role==manager")
+        client, address = cluster.client(), worker.host.address
+        old = cluster.get(URL, node=worker).text
+        os.kill(worker.pid, signal.SIGTERM)
+        worker.wait_exit()
+
+        cluster.ctl("service", "restart", "web")
+
+        pids = {json.loads(client.request(address, URL).text)["pid"] for _ in range(10)}
+        assert len(pids - {json.loads(old)["pid"]}) == 2
+
+
+def test_responses_are_not_buffered_on_a_small_disk(net: Lan):
+    TEMPORARY_DIRECTORY.mkdir(exist_ok=True)
+    mount = ("mount", "-t", "tmpfs", "tmpfs", str(TEMPORARY_DIRECTORY), "-o")
+    with contextlib.ExitStack() as stack:
+        subprocess.run([*mount, "size=2g"], check=True)
+        stack.callback(subprocess.run, ["umount", "-l", TEMPORARY_DIRECTORY], check=True)
+        cluster = stack.enter_context(single_node(net))
+        cluster.ctl("proxy", "enable")
+        cluster.create("web", "shop.internal")
+        workers = nginx_master(cluster.manager).children()
+
+        subprocess.run([*mount, "remount,size=1m"], check=True)
+
+        wait(lambda: not any(worker.is_running() for worker in workers), "the reload")
+        assert len(cluster.get(f"{URL}/large").text) > 60 << 20

@@ -4,6 +4,7 @@ import contextlib
 import http.client
 import json
 import re
+import socket
 import ssl
 import subprocess
 import sys
@@ -14,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.https.sites import include, nginx_master, send, single_node
+from tests.integration.https.sites import include, nginx_directory, nginx_master, send, single_node
 from tests.support.cluster import wait
 from tests.support.networks import lan
 from tests.support.paths import ROOT
@@ -221,6 +222,15 @@ def test_http_include_replaces_defaults_and_applies_once(cluster, tmp_path):
     include(cluster, tmp_path / "http.conf", "", domain="")
     assert response.count("x-own: 1") == response.count('"a_b": "c"') == 1
     assert "content-encoding" not in response
+
+
+def test_socket_of_a_failed_reload_does_not_block_the_next(cluster):
+    directory = nginx_directory(cluster.manager)
+    last = max(int(path.stem) for path in directory.glob("[0-9]*.sock"))
+    with socket.socket(socket.AF_UNIX) as leftover:
+        leftover.bind(f"{directory}/{last + 1}.sock")
+    create(cluster, "next", "next.internal")
+    cluster.get("https://next.internal")
 
 
 def test_program_can_send_a_file_through_nginx(cluster, tmp_path):

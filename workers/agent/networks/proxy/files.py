@@ -1,10 +1,12 @@
-"""The files that nginx needs or writes: the access log, buffered responses and a certificate."""
+"""The files that nginx needs or writes: logs, sockets, buffered responses and a certificate."""
 
 import contextlib
+import errno
 import itertools
 import os
 import pwd
 import shutil
+import socket
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
@@ -48,6 +50,14 @@ def list_logs(master: psutil.Process) -> set[tuple[Path, int]]:
         links = filter(Path.is_file, Path(f"/proc/{master.pid}/fd").iterdir())
         return {(link.readlink(), link.stat().st_ino) for link in links}
     return set()
+
+
+def remove_unused_sockets(directory: Path) -> None:
+    """Delete the sockets that a failed reload has left, because nginx cannot bind them again."""
+    for path in directory.glob("*.sock"):
+        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as probe:
+            if probe.connect_ex(str(path)) == errno.ECONNREFUSED:
+                path.unlink(missing_ok=True)
 
 
 def has_room(*, had_room: bool) -> bool:

@@ -82,6 +82,7 @@ class Nginx:
         if (master := self._master()) is None:
             await self._start()
         elif await self._loaded_digest() != rendered.digest:
+            files.remove_unused_sockets(self._directory)
             await self._reload(master, rendered.digest)
         for path in (*self._directory.glob("*.pem"), *self._directory.glob("*.conf")):
             if path.name not in (*rendered.files, "nginx.conf"):
