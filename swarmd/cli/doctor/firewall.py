@@ -19,6 +19,9 @@ from swarmd.system.commands import run
 
 _TASK_PATH: Final = NetworkPath("sw0", "10.0.0.1", "10.0.0.2")
 _DNAT: Final = "-m conntrack --ctstate DNAT -j ACCEPT"
+_UNTRACK: Final = (
+    "table ip swarmd { chain sw-raw { type filter hook prerouting priority -310; notrack; }; }"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +34,7 @@ class Port:
     from_tasks: bool = False
     task: str = ""
     """For a published port, the address of the sample task behind it."""
+    is_tracked: bool = True
 
     @property
     def is_forwarded(self) -> bool:
@@ -147,6 +151,8 @@ def blocked_ports(rules: Rules, path: NetworkPath, ports: Sequence[Port]) -> lis
             rules.load()
             if port.task:
                 own_rules.load()
+            if not port.is_tracked and shutil.which("nft"):
+                run("nft", _UNTRACK)
 
         source = _TASK_PATH if port.from_tasks else path
         return accepts(load, source, port.protocol, port.number, port.task)

@@ -82,9 +82,8 @@ def check_firewall(config: NodeConfig) -> Iterator[Finding]:
         port = int(sockets.split_host_port(config.listen_remote_api)[1])
         ports.append(firewall.Port(port, "tcp", "connections from other nodes"))
     if config.networks != "off":
-        ports.append(
-            firewall.Port(config.data_path_port or DEFAULT_DATA_PATH_PORT, "udp", "overlay traffic")
-        )
+        port = config.data_path_port or DEFAULT_DATA_PATH_PORT
+        ports.append(firewall.Port(port, "udp", "overlay traffic", is_tracked=False))
         ports += [
             firewall.Port(_DNS_PORT, protocol, "DNS queries from tasks", from_tasks=True)
             for protocol in ("udp", "tcp")

@@ -121,6 +121,16 @@ def test_small_volatile_disk_is_reported():
     assert "is on tmpfs" in persistence.message
 
 
+def test_vxlan_rule_that_needs_conntrack_is_reported(tmp_path):
+    rule = "nft 'add rule inet fw in ct state new,established accept'"
+    with networks.lan() as lan:
+        machine = lan.host()
+        subprocess.run(machine.enter("sh", "-ec", f"{NFTABLES_DROP}; {rule}"), check=True)
+        settings = f'listen-remote-api = "{machine.address}:4242"'
+        findings = filter_findings(run_doctor(tmp_path, settings, machine.enter)[1], "firewall")
+    assert "blocks 4789/udp" in findings[0]["message"]
+
+
 @pytest.mark.parametrize("rules", [NFTABLES_DROP, IPTABLES_DROP], ids=["nftables", "iptables"])
 def test_printed_commands_open_the_firewall(tmp_path, rules):
     if not shutil.which(program := rules.split()[0]):

@@ -22,6 +22,8 @@ ESTABLISHED: Final = "ct state established,related accept"
 NOT_SYN: Final = "tcp flags & (syn | ack) != syn accept"  # conntrack forgets idle connections
 _REJECT: Final = ("meta l4proto tcp reject with tcp reset", "reject")
 _VXLAN_ID: Final = "@th,96,24"
+_QUOTED_PORT: Final = "@th,400,16"  # in the packet that an ICMPv6 error quotes
+_QUOTED_VXLAN_ID: Final = "@th,480,24"
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +53,10 @@ def build_table(policy: Policy) -> Table:
     marks = {group: _MARK | number for number, group in enumerate(groups, 1)}
     chains = {
         "sw-vxlan": Chain(tuple(_vxlan_rules(policy))),
+        "sw-untrack-in": _base_chain("prerouting", -310, _untrack_incoming_rules(policy)),
+        "sw-untrack-out": _base_chain(
+            "output", -310, [f"{_match_vxlan(policy)} fib daddr type != local notrack"]
+        ),
         "sw-prerouting": _base_chain("prerouting", -140, _prerouting_rules(policy)),
         "sw-forward": _base_chain("forward", -10, _forward_rules(policy)),
         "sw-input": _base_chain("input", -10, _input_rules(policy)),
@@ -108,6 +114,17 @@ def _match_vxlan(policy: Policy) -> str:
     """Match only swarmd's VXLAN IDs, because other programs may share the port."""
     ids = _set(network.vxlan_id for network in policy.networks)
     return f"udp dport {policy.networks[0].port} {_VXLAN_ID} {ids}"
+
+
+def _untrack_incoming_rules(policy: Policy) -> Iterator[str]:
+    """Exempt VXLAN from conntrack, in which each inner connection would leave two more entries."""
+    if peers := {peer for network in policy.networks for peer in network.peers if ":" not in peer}:
+        yield f"ip daddr {_set(peers)} accept"  # This host may translate that address for a guest.
+    yield f"{_match_vxlan(policy)} fib daddr type local notrack"
+    # An error about an untracked packet would be invalid, and firewalls drop those.
+    ids = _set(network.vxlan_id for network in policy.networks)
+    quoted = f"{_QUOTED_PORT} {policy.networks[0].port} {_QUOTED_VXLAN_ID} {ids}"
+    yield f"icmpv6 type packet-too-big {quoted} fib daddr type local notrack"
 
 
 def _vxlan_rules(policy: Policy) -> Iterator[str]:
