@@ -18,6 +18,7 @@ ID: Final = "proxy"
 """The kind and the ID of the stored settings."""
 FORMAT: Final = 1
 PORTS: Final = (80, 443)
+MIN_NGINX: Final = "1.20"  # the first stable release with -e and ssl_reject_handshake
 HTTP_BLOCK: Final = ""
 """The key of the include file that belongs to no domain."""
 LETS_ENCRYPT: Final = "https://acme-v02.api.letsencrypt.org/directory"

@@ -27,7 +27,12 @@ def proxy() -> None:
     """Manage the HTTPS proxy"""
 
 
-@proxy.command(examples="swarmctl proxy enable --accept-terms")
+@proxy.command(
+    examples="swarmctl proxy enable --accept-terms",
+    help="Serve the domains of services on ports 80 and 443\n\n"
+    f"The nodes need nginx {proxy_settings.MIN_NGINX} or later."
+    " Repeat the command to change a setting; the others are kept.",
+)
 @click.option("--accept-terms", is_flag=True, help="Accept the terms of service of the ACME CA")
 @click.option(
     "--constraint",
@@ -63,10 +68,6 @@ async def enable(
     acme_directory: str | None,
     acme_ca: BinaryIO | None,
 ) -> None:
-    """Serve the domains of services on ports 80 and 443
-
-    The nodes need nginx. Repeat the command to change a setting; the others are kept.
-    """
     cluster = await wait_for_reports(lambda: list_all(control, "node"))
     if proxy_protocol:
         proxy_settings.check_nodes(cluster, "--proxy-protocol")

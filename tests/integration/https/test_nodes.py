@@ -65,7 +65,9 @@ def test_node_without_nginx_or_a_free_port(net: Lan, cluster: Cluster, tmp_path:
         worker.start()
         cluster.create("web", "shop.internal")
 
-        assert "node2: nginx is not installed: run `apt install" in cluster.fails("proxy", "enable")
+        assert "node2: nginx 1.20 or later is not installed: run" in cluster.fails(
+            "proxy", "enable"
+        )
         cluster.get(URL)
         with default_nginx(worker.host, tmp_path):
             worker.install_nginx()

@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.api.protos.proxy_pb2 import Site, SiteTable, Upstream
+from swarmd.system.nginx_program import PID_FILE
 from workers.agent.networks.proxy import upstreams
 
 USER: Final = "swarmd-proxy"
-PID_FILE: Final = "nginx.pid"
 ERROR_LOG: Final = "error.log"
 DIGEST_SOCKET: Final = "digest.sock"
 DRAINED_FILE: Final = "drained"

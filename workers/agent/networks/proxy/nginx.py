@@ -11,7 +11,6 @@ import os
 import pwd
 import re
 import resource
-import shutil
 import signal
 import socket
 import subprocess
@@ -23,16 +22,16 @@ import psutil
 
 from swarmd.api.networking.proxy_settings import PORTS
 from swarmd.api.protos.proxy_pb2 import SiteTable
-from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import StateDir, make_directory, swap_file
-from swarmd.system import commands
+from swarmd.system import commands, nginx_program
 from swarmd.system.trees import remove_tree
 from workers.agent.networks.ingress.listeners import Owner, find_owners, list_listeners
 from workers.agent.networks.proxy import config, files
 from workers.agent.networks.proxy.config import Config, Host
+from workers.common.reconcile import Failures
 
 log = get_logger(__name__)
 _MIME_TYPES: Final = Path("/etc/nginx/mime.types")
@@ -58,12 +57,12 @@ class Nginx:
         self._program = ""
         self._host: Host | None = None
         self._logs: set[tuple[Path, int]] = set()
+        self._switches = Failures("switch to the updated nginx", clock)
 
     async def prepare(self) -> None:
         """Inspect the host and create what nginx needs, or raise SwarmError or OSError."""
         if os.geteuid():
             raise SwarmError("the proxy needs root: start swarmd as root, or use --constraint")
-        self._program = _find_program("nginx")
         self._host = await asyncio.to_thread(self._inspect_host)
 
     async def test(self, table: SiteTable) -> str:
@@ -92,10 +91,7 @@ class Nginx:
         """Log nginx's errors, switch to an upgraded program, and return whether nginx runs."""
         self._drain_log()
         if (master := self._master()) is not None and is_resync:
-            if _is_outdated(master):
-                log.info("switching to the upgraded nginx")
-                _signal([master], signal.SIGUSR2)
-                await self._wait(lambda: self._master() not in (None, master), _STOP_SECONDS)
+            await self._switch_if_outdated(master)
             if (master := self._master()) is not None:
                 processes = await asyncio.to_thread(self._processes)
                 _signal([other for other in processes if _is_master(other) and other != master])
@@ -114,6 +110,7 @@ class Nginx:
 
     async def stop(self) -> None:
         """Stop nginx after a short time for open requests, and delete its files."""
+        self._switches.clear()
         if not self._directory.exists():
             return
         for signum in (signal.SIGQUIT, signal.SIGKILL):
@@ -123,24 +120,43 @@ class Nginx:
         with contextlib.suppress(OSError):
             remove_tree(self._directory)
 
+    async def _switch_if_outdated(self, master: psutil.Process) -> None:
+        """Hand the listeners to a new master if the program or a library has been replaced."""
+        if replaced := nginx_program.replaced_files(master):
+            log.info("switching to the updated nginx", extra=fields(files=" ".join(replaced)))
+            # nginx ignores the signal while the previous master waits for its workers, which can
+            # take a day. They finish their connections without it.
+            with contextlib.suppress(psutil.NoSuchProcess):
+                if (previous := master.parent()) and self._is_ours(previous):
+                    _signal([previous, *set(previous.children()) - {master}])
+                    _signal([previous], signal.SIGKILL)
+                    await self._wait(lambda: master.ppid() != previous.pid, _STOP_SECONDS)
+            _signal([master], signal.SIGUSR2)
+            await self._wait(lambda: self._master() not in (None, master), _STOP_SECONDS)
+            # There is no PID file until the new master has loaded its certificates, or has failed.
+            await self._wait(lambda: self._master() or not self._is_ours(master), _COMMAND_SECONDS)
+            if self._master() == master:
+                reason = self._explain(self._drain_log()) or "it did not start"
+                self._switches.add(f"{reason}: run `swarmd doctor`")
+                return
+        self._switches.clear()
+
     def _inspect_host(self) -> Host:
+        make_directory(self._directory)  # It shows `swarmd doctor` that this node is selected.
+        self._program, version = nginx_program.find_nginx()
         try:
             pwd.getpwnam(config.USER)
         except KeyError:
             # A shared user would let tasks read the keys from the memory of the workers.
             options = ("--system", "--user-group", "--no-create-home", "--home-dir=/nonexistent")
-            commands.run(_find_program("useradd"), *options, "--shell=/bin/false", config.USER)
-        make_directory(self._directory)
+            useradd = nginx_program.which("useradd") or "useradd"
+            commands.run(useradd, *options, "--shell=/bin/false", config.USER)
         self._directory.chmod(0o711)  # for the workers; the parent keeps all other users out
         if not (certificate := self._directory / config.ADDRESS_CERTIFICATE).exists():
             swap_file(certificate, files.create_address_certificate())
-        banner = subprocess.run(  # noqa: S603 - a fixed program
-            [self._program, "-v"], capture_output=True, text=True, check=False
-        ).stderr
-        version = re.search(r"/(\d+)\.(\d+)\.(\d+)", banner)
         return Host(
             self._directory,
-            version=tuple(map(int, version.groups())) if version else (),
+            version=version,
             has_ipv6=_has_ipv6(),
             cpus=len(os.sched_getaffinity(0)),
             max_files=min(_MAX_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[1]),
@@ -251,30 +267,18 @@ class Nginx:
         return ""
 
     def _master(self) -> psutil.Process | None:
-        with contextlib.suppress(OSError, ValueError, psutil.Error):
-            process = psutil.Process(int((self._directory / config.PID_FILE).read_text()))
-            return process if self._is_ours(process) else None
-        return None
+        return nginx_program.find_master(self._directory)
 
     def _processes(self) -> list[psutil.Process]:
         return list(filter(self._is_ours, psutil.process_iter()))
 
     def _is_ours(self, process: psutil.Process) -> bool:
-        with contextlib.suppress(psutil.Error):
-            return process.name() == "nginx" and process.cwd() == str(self._directory)
-        return False
+        return nginx_program.runs_in(process, self._directory)
 
     async def _wait(self, condition: Callable[[], object], seconds: float) -> None:
         deadline = self._clock.monotonic() + seconds
         while not condition() and self._clock.monotonic() < deadline:
             await self._clock.sleep(_POLL_SECONDS)
-
-
-def _find_program(name: str) -> str:
-    if program := shutil.which(name, path=f"{os.environ.get('PATH') or os.defpath}:{DEFAULT_PATH}"):
-        return os.path.abspath(program)  # noqa: PTH100 - an upgrade may replace a link's target
-    fix = "run `apt install nginx && systemctl disable --now nginx`"
-    raise SwarmError(f"{name} is not installed: {fix if name == 'nginx' else 'install it'}")
 
 
 def _has_ipv6() -> bool:
@@ -287,13 +291,6 @@ def _has_ipv6() -> bool:
 def _is_master(process: psutil.Process) -> bool:
     with contextlib.suppress(psutil.Error):
         return " ".join(process.cmdline()).startswith("nginx: master")
-    return False
-
-
-def _is_outdated(process: psutil.Process) -> bool:
-    """Return whether the process's program has been replaced on disk."""
-    with contextlib.suppress(OSError, psutil.Error):
-        return not Path(f"/proc/{process.pid}/exe").samefile(process.exe())
     return False
 
 
