@@ -1,5 +1,6 @@
 """Isolation of containers, in a cluster of one node with Docker Engine and one without."""
 
+import shutil
 from collections.abc import Iterator
 
 import pytest
@@ -79,3 +80,15 @@ def test_private_network_connects_to_containers_on_its_network_only(manager):
 
 def test_node_check_includes_nodes_without_docker(manager):
     assert ctl(manager, "node", "check") == "all 2 nodes can reach each other\n"
+
+
+@pytest.mark.skipif(not shutil.which("nginx"), reason="not installed: nginx")
+def test_container_reaches_the_proxy_of_its_node(manager):
+    ctl(manager, "proxy", "enable", "--constraint=node.role==manager")
+    options = ("--name=site", "--update-monitor=100ms", "--constraint=node.role==manager")
+    domain = ("--domains=shop.internal", "--domain-port=80")
+    ctl(manager, "service", "create", *options, *domain, "busybox", "sh", "-c", SERVE)
+    pid = manager.engine.docker("inspect", "--format={{.State.Pid}}", manager.container("site"))
+    curl = f"curl -skm5 --connect-to ::{manager.host.address}: https://shop.internal"
+    script = f"nsenter -n -t {pid.strip()} {curl} || true"
+    wait(lambda: manager.sh("sh", "-c", script) == "response\n", "the container's own site")

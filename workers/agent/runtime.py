@@ -135,7 +135,7 @@ class Runtime:
         )
         self._mesh = RoutingMesh(self.routing, host.network, clock)
         self._dns = NodeDns(self.routing, state_dir, host.network, clock)
-        self.sites = Sites(state_dir, clock, rng)
+        self.sites = Sites(state_dir, self._networks.set_proxy_listening, clock, rng)
         self._disk_monitor = host.disk_monitor(problems, clock, engines)
         self.log_archive = LogArchive(state_dir.retained_logs, config.max_retained_log_bytes, clock)
         self.reporter = Reporter(clock, rng)

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.api.networking import endpoints
+from swarmd.api.networking import endpoints, proxy_settings
 from swarmd.api.networking.private_networks import is_private, shares_host_network
 from swarmd.api.settings import options
 from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS
@@ -40,10 +40,10 @@ class PrivateTasks:
     bridges: frozenset[str]
     """The bridges on which those connections arrive."""
     published: frozenset[tuple[str, str]]
-    """The protocol and number or range of each port that another process publishes itself."""
+    """The protocol and number or range of each port that the proxy or a process publishes."""
 
 
-def find(tasks: Collection[api.Task]) -> PrivateTasks | None:
+def find(tasks: Collection[api.Task], *, has_proxy: bool) -> PrivateTasks | None:
     """Return the facts about the node's active tasks, or None if none has a private network."""
     private = [task for task in tasks if task.networks and is_private(task)]
     if not private:
@@ -64,7 +64,8 @@ def find(tasks: Collection[api.Task]) -> PrivateTasks | None:
             for task in tasks
             if task.endpoint.ports and shares_host_network(task)
             for port in processes.host_ports(task)
-        ),
+        )
+        | {("tcp", str(port)) for port in proxy_settings.PORTS if has_proxy},
     )
 
 

@@ -72,6 +72,7 @@ class OverlayDriver:
         self._data_path_address = ""
         self._filter = host.packet_filter(path.parent)
         self._policy = Policy()
+        self._has_proxy = False
         self._filtered: frozenset[str] = frozenset()  # the networks whose rules are installed
         self._reconciling = asyncio.Lock()
         self._saved = SavedNode(node_id, host.file(path, is_durable=True))
@@ -208,7 +209,7 @@ class OverlayDriver:
 
     async def _apply_filter(self) -> None:
         tasks = list(self._active_tasks())
-        policy = replace(self._policy, private=private_tasks.find(tasks))
+        policy = replace(self._policy, private=private_tasks.find(tasks, has_proxy=self._has_proxy))
         await self._filter.apply(policy, tasks)
         self._policy = policy
 
@@ -243,6 +244,12 @@ class OverlayDriver:
     def wake(self) -> None:
         """Request a reconciliation, for example because a local task has exited."""
         self._loop.wake()
+
+    def set_proxy_listening(self, is_listening: bool) -> None:
+        """Open or close the proxy's ports to the tasks with a private network."""
+        if is_listening != self._has_proxy:
+            self._has_proxy = is_listening
+            self._loop.wake()
 
     # Events
 
@@ -322,7 +329,8 @@ class OverlayDriver:
         port = self.node.VXLANUDPPort or DEFAULT_DATA_PATH_PORT
         tunnel = wireguard.desired_tunnel(self.node.id, port, encrypted, peers)
         used = desired.networks_in_use(active_tasks) | ({wireguard.DEVICE_ID} if tunnel else set())
-        sources, private = node_sources(peers.values()), private_tasks.find([*self._active_tasks()])
+        sources = node_sources(peers.values())
+        private = private_tasks.find([*self._active_tasks()], has_proxy=self._has_proxy)
         is_new = (required, used, tunnel) != self._applied or bool(
             required and (sources, private) != (self._policy.node_sources, self._policy.private)
         )

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+from collections.abc import Callable
 from random import Random
 from typing import Any, Final
 
@@ -15,6 +16,7 @@ from swarmd.concurrency import Watched, first_of
 from swarmd.errors import SwarmError, UnimplementedError
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.state.state_dir import StateDir
+from swarmd.system.nginx_program import find_listening_master
 from workers.common.reconcile import Failures
 
 _CALL_SECONDS: Final = 30.0
@@ -25,29 +27,36 @@ _MAX_RETRY_SECONDS: Final = 10.0
 class Sites:
     """The sites that the leader has assigned, and the report of what nginx serves."""
 
-    def __init__(self, state_dir: StateDir, clock: Clock, rng: Random) -> None:
+    def __init__(
+        self, state_dir: StateDir, on_listening: Callable[[bool], None], clock: Clock, rng: Random
+    ) -> None:
+        """`on_listening` receives whether this node's own nginx has ports 80 and 443."""
+        self._on_listening = on_listening
         self._state_dir = state_dir
+        self._directory = state_dir.volatile.nginx
         self._clock = clock
         self._rng = rng
         self._assigned: Watched[SiteTable | None] = Watched(None)
         self._report: Watched[SiteReport | None] = Watched(None)
         self._proxy: Any = None
         self._is_shut_down = False
+        self._check_listening()  # A restart of the agent must not close the ports to tasks.
 
     async def run(self) -> None:
         """Run the proxy until cancelled, starting with the cached sites. nginx keeps running."""
-        paths = self._state_dir.proxy_sites, self._state_dir.volatile.nginx
+        paths = self._state_dir.proxy_sites, self._directory
         if not any(map(os.path.exists, paths)):
             await self._assigned.wait_until(lambda: (self._assigned.value or SiteTable()).format)
         from workers.agent.networks.proxy.keeper import Keeper  # noqa: PLC0415 - rarely needed
 
         if not self._is_shut_down:
-            self._proxy = Keeper(self._state_dir, self._assigned, self._report.set, self._clock)
+            self._proxy = Keeper(self._state_dir, self._assigned, self._on_report, self._clock)
             await self._proxy.run()
 
     async def shut_down(self) -> None:
         """Stop nginx until the next agent starts, so that clients connect to other nodes."""
         self._is_shut_down = True
+        self._check_listening()
         if self._proxy is not None:
             await self._proxy.shut_down()
 
@@ -70,6 +79,16 @@ class Sites:
                 failures.add(reason)
                 await self._clock.sleep(backoff.next())
 
+    def _on_report(self, report: SiteReport | None) -> None:
+        self._report.set(report)
+        self._check_listening()
+
+    def _check_listening(self) -> None:
+        """Report a planned stop in advance, because another server may take the ports at once."""
+        table = self._assigned.value
+        is_stopping = self._is_shut_down or (table is not None and not table.format)
+        self._on_listening(not is_stopping and find_listening_master(self._directory) is not None)
+
     async def _receive(self, stub: Any, has_table: asyncio.Event) -> None:
         sites, stream = {}, stub.FollowSites(FollowSitesRequest())
         try:
@@ -81,6 +100,7 @@ class Sites:
                     table = SiteTable(sites=sites)
                     table.MergeFrom(message.table)
                     self._assigned.set(table)
+                    self._check_listening()
                     has_table.set()
         finally:
             stream.cancel()
