@@ -100,7 +100,13 @@ def _show_all(
     if state != "ready":
         advice = reason or "run `swarmd start`" * (state == "stopped")
         answer.problems.insert(0, ": ".join(filter(None, (f"swarmd is {state}", advice))))
-    answer.warnings[:0] = (text for text in _warnings(ctx, report) if text not in reason)
+    # The node and the leader both report an error of the proxy, each with its own prefix.
+    causes = {text.partition(": ")[2] for text in answer.warnings}
+    answer.warnings[:0] = (
+        text
+        for text in _warnings(ctx, report)
+        if text not in reason and (text.partition(": ")[2] or text) not in causes
+    )
     if not (screen.is_json or is_full):
         screen.show(answer)
         return state, answer

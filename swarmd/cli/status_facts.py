@@ -35,6 +35,7 @@ from swarmd.concurrency import time_limit
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.rpc.channel import dial_control
 from swarmd.state.state_dir import StateDir
+from swarmd.system.nginx_program import find_listening_master
 from swarmd.system.task_usage import Usage, UsageReader
 
 _API_SECONDS: Final = 2.0
@@ -61,6 +62,7 @@ def gather(report: NodeReport, state_dir: StateDir, state: str, reason: str) -> 
         (process["facts"] for process in processes if process["name"] == "etcd"), {}
     )
     unit = find_unit(state_dir)
+    nginx = None if stall else find_listening_master(state_dir.volatile.nginx)
     leadership = _leadership(facts if report.alive else {})
     states = program_states.read(report, has_manager="hostname" in leadership)
     absent = program_states.list_absences(report, states)
@@ -85,6 +87,7 @@ def gather(report: NodeReport, state_dir: StateDir, state: str, reason: str) -> 
         "networks": _agent_fact("networks", processes),
         "ports": _agent_fact("ports", processes),
         "exposed": _agent_fact("exposed", processes),
+        "proxy": nginx and {"pid": nginx.pid},
         "control_api": facts.get("control_api", ""),
         "state_dir": str(state_dir.root),
         "versions": _versions(facts, processes, supervisords) if report.alive else {},

@@ -46,7 +46,7 @@ def show(facts: dict[str, Any]) -> None:
 
 
 def _summary(facts: dict[str, Any]) -> dict[str, str]:
-    node = facts["node"]
+    node, proxy = facts["node"], facts.get("proxy")
     role = node["role"] + (", leader" if node.get("leader") else "")
     return {
         "state": facts["state"],
@@ -56,6 +56,7 @@ def _summary(facts: dict[str, Any]) -> dict[str, str]:
         "manager": node.get("manager", ""),
         "quorum": _quorum(facts["quorum"]),
         "networks": _networks(facts.get("networks", "")),
+        "proxy": f"nginx (PID {proxy['pid']}) listens on ports 80 and 443" if proxy else "",
         "local restarts": str(facts.get("local_restarts") or ""),
         "unit": _unit(facts.get("unit")),
         "control": facts["control_api"],

@@ -10,7 +10,7 @@ import click
 import psutil
 
 from swarmd.cli import preflight
-from swarmd.cli.doctor import disk, host, network, rules, subnets
+from swarmd.cli.doctor import disk, host, network, proxy, rules, subnets
 from swarmd.cli.doctor.findings import Finding, Severity, error, skipped
 from swarmd.cli.join_settings import with_join_settings
 from swarmd.cli.last_options import last_options
@@ -27,6 +27,7 @@ _CHECKS: Final[dict[str, Callable[[NodeConfig], Iterable[Finding]]]] = {
     "cgroups": host.check_cgroups,
     "sandbox": host.check_sandbox,
     "ports": network.check_ports,
+    "proxy": proxy.check_proxy,
     "rules": rules.check_rules,
     "firewall": network.check_firewall,
     "subnets": subnets.check_subnets,
@@ -46,9 +47,9 @@ _COLORS: Final = {Severity.OK: "green", Severity.WARNING: "yellow", Severity.ERR
 def doctor(config: Path | None, state_dir: Path, as_json: bool) -> None:
     """Check that this host can run a node, and print a fix for each problem.
 
-    Lists the node's problems. Checks the required programs, cgroups, ports, nftables rules,
-    firewall, subnets, disk, clock, certificate, start at boot and the connection to the managers.
-    The node does not need to be running, and nothing is changed.
+    Lists the node's problems. Checks the required programs, cgroups, ports, HTTPS proxy, nftables
+    rules, firewall, subnets, disk, clock, certificate, start at boot and the connection to the
+    managers. The node does not need to be running, and nothing is changed.
 
     Exit status: 1 if any check reports an error, otherwise 0.
     """

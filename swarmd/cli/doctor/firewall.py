@@ -35,6 +35,7 @@ class Port:
     task: str = ""
     """For a published port, the address of the sample task behind it."""
     is_tracked: bool = True
+    is_public: bool = False
 
     @property
     def is_forwarded(self) -> bool:
@@ -116,6 +117,8 @@ def _ufw_command(port: Port) -> str:
         return f"sed -i '{edit}' /etc/ufw/before.rules && ufw reload"
     if port.from_tasks:
         return "ufw allow in on sw+"
+    if port.is_public:
+        return f"ufw allow {port}"
     return f"ufw allow from NODE_SUBNET to any port {port.number} proto {port.protocol}"
 
 
@@ -132,7 +135,8 @@ def _nft_match(port: Port) -> str:
         return "ct status dnat"
     if port.from_tasks:
         return 'iifname "sw*"'
-    return f"ip saddr NODE_SUBNET {port.protocol} dport {port.number}"
+    source = "" if port.is_public else "ip saddr NODE_SUBNET "
+    return f"{source}{port.protocol} dport {port.number}"
 
 
 def _iptables_rule(port: Port) -> str:
@@ -140,7 +144,8 @@ def _iptables_rule(port: Port) -> str:
         return _DNAT
     if port.from_tasks:
         return "-i sw+ -j ACCEPT"
-    return f"-s NODE_SUBNET -p {port.protocol} --dport {port.number} -j ACCEPT"
+    source = "" if port.is_public else "-s NODE_SUBNET "
+    return f"{source}-p {port.protocol} --dport {port.number} -j ACCEPT"
 
 
 def blocked_ports(rules: Rules, path: NetworkPath, ports: Sequence[Port]) -> list[Port]:

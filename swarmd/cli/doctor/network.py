@@ -9,7 +9,8 @@ from typing import Final
 
 import psutil
 
-from swarmd.cli.doctor import firewall
+from swarmd.api.networking import proxy_settings
+from swarmd.cli.doctor import firewall, proxy
 from swarmd.cli.doctor.findings import Finding, error, ok, skipped, warning
 from swarmd.cli.doctor.rules import find_errors
 from swarmd.cli.doctor.scratch import NetworkPath
@@ -81,6 +82,11 @@ def check_firewall(config: NodeConfig) -> Iterator[Finding]:
     if NodeReport.read(StateDir(config.state_dir)).facts.get("role") != "worker":
         port = int(sockets.split_host_port(config.listen_remote_api)[1])
         ports.append(firewall.Port(port, "tcp", "connections from other nodes"))
+    if proxy.is_selected(config):
+        ports += [
+            firewall.Port(port, "tcp", "the HTTPS proxy", is_public=True)
+            for port in proxy_settings.PORTS
+        ]
     if config.networks != "off":
         port = config.data_path_port or DEFAULT_DATA_PATH_PORT
         ports.append(firewall.Port(port, "udp", "overlay traffic", is_tracked=False))

@@ -16,6 +16,7 @@ from swarmd.ctl.settings import current_settings
 from swarmd.errors import ExitStatus
 
 _WATCH_SECONDS: Final = 1.0
+_MAX_DOMAIN_ERRORS: Final = 3
 _OPTIONS: Final = (
     names_argument(),
     click.option("--check", is_flag=True, help="Exit with status 4 if a program has a problem"),
@@ -45,6 +46,22 @@ class Answer:
         self.warnings: list[str] = []
         self.is_local = False
         """Whether the programs are only those of one node."""
+
+    def add_domains(self, response: Fields) -> None:
+        """Add the errors of the programs' domains, and those of the proxy if there is a domain."""
+        services = {program["state"]["service_id"] for program in self.programs}
+        domains = [item for item in response.get("domains", ()) if item["service_id"] in services]
+        if domains and (problems := response.get("problems")):
+            self.problems.append("The HTTPS proxy has a problem")
+            self.warnings += problems
+        errors = [
+            f"domain {item['name']}: {error}"
+            for item in domains
+            for error in item.get("errors", ())
+        ]
+        if len(errors) > _MAX_DOMAIN_ERRORS:
+            errors[_MAX_DOMAIN_ERRORS:] = ["`swarmctl domain ls` shows more errors of domains"]
+        self.warnings += errors
 
     @property
     def exit_status(self) -> ExitStatus:
@@ -90,6 +107,7 @@ class Answer:
 
 def ask(manager: Manager, names: Sequence[str]) -> Answer:
     answer = Answer(manager.call("Programs/ListPrograms", names=names))
+    answer.add_domains(manager.call("Proxy/ListDomains"))
     if not names:
         condition = manager.call("Condition/GetCondition", node_ids=["none"])
         for warning in condition.get("warnings", ()):

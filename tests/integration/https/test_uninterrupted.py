@@ -59,9 +59,9 @@ asyncio.run(main())
 """
 CHAT_CLIENT = """
 import asyncio, ssl, sys, websockets
-async def main(address, root):
-    tls = dict(ssl=ssl.create_default_context(cadata=root), server_hostname="chat.test")
-    async with websockets.connect("wss://chat.test", host=address, **tls) as chat:
+async def main(address, root, name):
+    tls = dict(ssl=ssl.create_default_context(cadata=root), server_hostname=name)
+    async with websockets.connect(f"wss://{name}", host=address, **tls) as chat:
         for line in sys.stdin:
             await chat.send(line)
             print(await asyncio.wait_for(chat.recv(), 20), end="", flush=True)
@@ -136,9 +136,9 @@ class Visitors:
 
 
 @contextlib.contextmanager
-def websocket(host: Host, address: str, root: str) -> Iterator[None]:
+def websocket(host: Host, address: str, root: str, name: str = "chat.test") -> Iterator[None]:
     """Keep one connection open for the block. It must echo before and after."""
-    command, pipe = host.enter(PYTHON, "-c", CHAT_CLIENT, address, root), subprocess.PIPE
+    command, pipe = host.enter(PYTHON, "-c", CHAT_CLIENT, address, root, name), subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as process:
         print("before", file=process.stdin, flush=True)
         assert process.stdout.readline() == "before\n"
