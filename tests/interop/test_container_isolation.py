@@ -84,6 +84,8 @@ def test_node_check_includes_nodes_without_docker(manager):
 
 @pytest.mark.skipif(not shutil.which("nginx"), reason="not installed: nginx")
 def test_container_reaches_the_proxy_of_its_node(manager):
+    manager.ctl("service", "rm", "db")  # from the first test
+    wait(lambda: not connects(manager.host, "127.0.0.1", 80), "a free port")
     ctl(manager, "proxy", "enable", "--constraint=node.role==manager")
     options = ("--name=site", "--update-monitor=100ms", "--constraint=node.role==manager")
     domain = ("--domains=shop.internal", "--domain-port=80")

@@ -125,3 +125,17 @@ def include(cluster: Cluster, path: Path, text: str, domain: str = "other.intern
     path.write_text(text)
     options = [f"--domain={domain}"] if domain else []
     return cluster.manager.ctl("proxy", "include", *options, str(path))
+
+
+@contextlib.contextmanager
+def default_nginx(host: Host, directory: Path) -> Iterator[None]:
+    """Run an nginx on port 80, as Debian's package does."""
+    (config := directory / "nginx.conf").write_text(
+        f"daemon off; pid {directory}/pid; events {{}} http {{ access_log off; server {{}} }}"
+    )
+    with subprocess.Popen(host.enter("nginx", "-c", str(config))) as process:
+        try:
+            wait(lambda: is_listening(host, 80), "the other nginx")
+            yield
+        finally:
+            process.terminate()

@@ -9,15 +9,16 @@ import subprocess
 from pathlib import Path
 
 from swarmd.system.process_exits import has_exited
-from tests.integration.https.sites import OPTIONS, Cluster, nginx_master
-from tests.integration.https.test_nodes import URL, default_nginx
-from tests.integration.https.test_uninterrupted import CHAT, Visitors, websocket
+from tests.integration.https.sites import OPTIONS, Cluster, default_nginx, nginx_master
+from tests.integration.https.visitors import CHAT, Visitors, websocket
 from tests.integration.networks.cluster import sh
 from tests.interop.net_nodes import restart
 from tests.support.cluster import wait
 from tests.support.networks import Lan, NetNode
 from tests.support.paths import ROOT
 from tests.support.system_python import PYTHON, require_modules
+
+URL = "https://shop.internal"
 
 
 def install_script(node: NetNode, text: str) -> Path:

@@ -6,7 +6,6 @@ import os
 import shutil
 import signal
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 import psutil
@@ -15,6 +14,7 @@ from swarmd.state.state_dir import StateDir
 from tests.integration.https.sites import (
     OPTIONS,
     Cluster,
+    default_nginx,
     is_listening,
     nginx_master,
     single_node,
@@ -40,20 +40,6 @@ class NodeWithoutNginx(NetNode):
 
     def install_nginx(self) -> None:
         Path(shutil.copy(shutil.which("nginx"), self.root / "new")).replace(self.root / "nginx")
-
-
-@contextlib.contextmanager
-def default_nginx(host: Host, directory: Path) -> Iterator[None]:
-    """Run an nginx on port 80, as Debian's package does."""
-    (config := directory / "nginx.conf").write_text(
-        f"daemon off; pid {directory}/pid; events {{}} http {{ access_log off; server {{}} }}"
-    )
-    with subprocess.Popen(host.enter("nginx", "-c", str(config))) as process:
-        try:
-            wait(lambda: is_listening(host, 80), "the other nginx")
-            yield
-        finally:
-            process.terminate()
 
 
 def test_node_without_nginx_or_a_free_port(net: Lan, cluster: Cluster, tmp_path: Path):

@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
-from tests.integration.https.sites import Cluster, is_listening
-from tests.integration.https.test_nodes import URL, default_nginx
+from tests.integration.https.sites import Cluster, default_nginx, is_listening
 from tests.support.cluster import wait
 
+URL = "https://shop.internal"
 REFUSED = "000"
 
 

@@ -1,5 +1,6 @@
 """Real nodes in separate network namespaces."""
 
+import re
 import subprocess
 import sys
 from dataclasses import dataclass
@@ -8,6 +9,7 @@ from pathlib import Path
 from swarmd import api
 from tests.support.cluster import wait
 from tests.support.networks import Host, Lan, NetNode
+from tests.support.paths import ROOT
 from workers.agent.executors.supervisor.isolation import cgroup_mount
 
 SERVER = """
@@ -65,3 +67,9 @@ class Cluster:
         (base,) = (path for path in node.cgroups() if path.is_relative_to(cgroup_mount()))
         assert (base / task.id).is_dir()
         return connects(node.host, address, port, base / task.id)
+
+
+def recipe(language: str) -> str:
+    text = (ROOT / "docs/reference/ports.md").read_text()
+    block = re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)[0]
+    return block.replace("NODE_SUBNET", "10.0.0.0/24")

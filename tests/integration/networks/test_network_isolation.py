@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.integration.networks.cluster import SERVER, Cluster, connects, sh
+from tests.integration.networks.cluster import SERVER, Cluster, connects, recipe, sh
 from tests.support.cluster import wait
 from tests.support.networks import NetNode, lan
 from tests.support.paths import ROOT
@@ -22,12 +22,6 @@ from workers.agent.networks.overlay.desired import VXLAN_IDS
 
 DATA_PATH = "10.0.0.102"
 BEHIND = "192.168.9.2"
-
-
-def recipe(language: str) -> str:
-    text = (ROOT / "docs/reference/ports.md").read_text()
-    block = re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)[0]
-    return block.replace("NODE_SUBNET", "10.0.0.0/24")
 
 
 @pytest.fixture(scope="module")

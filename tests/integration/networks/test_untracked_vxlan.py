@@ -7,8 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.integration.networks.cluster import Cluster, connects, sh
-from tests.integration.networks.test_network_isolation import recipe
+from tests.integration.networks.cluster import Cluster, connects, recipe, sh
 from tests.support.cluster import wait
 from tests.support.networks import Host, NetNode, lan
 
