@@ -18,8 +18,8 @@ sysctl -w net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1
 ip address add fd77::3/64 dev lan0 nodad; ip address add 10.0.0.2/24 dev lan0
 ip address add fd78::3/64 dev lan1 nodad; ip address add 192.168.9.3/24 dev lan1
 nft 'table ip nat {
-  chain in { type nat hook prerouting priority -100; ip daddr 10.0.0.2 dnat to 192.168.9.2; }
-  chain out { type nat hook postrouting priority 100; ip saddr 192.168.9.2 snat to 10.0.0.2; }
+  chain pre { type nat hook prerouting priority -100; ip daddr 10.0.0.2 dnat to 192.168.9.2; }
+  chain post { type nat hook postrouting priority 100; ip saddr 192.168.9.2 snat to 10.0.0.2; }
 }'
 """
 WORKER = """

@@ -17,7 +17,7 @@ from tests.support import disks, networks
 from tests.support.cluster import RealNode
 from tests.support.ports import free_port
 
-NFTABLES_DROP = "nft 'add table inet fw; add chain inet fw in { type filter hook input priority 0; policy drop; }; add chain inet fw routed { type filter hook forward priority 0; policy drop; }'"  # noqa: E501
+NFTABLES_DROP = "nft 'add table inet fw; add chain inet fw incoming { type filter hook input priority 0; policy drop; }; add chain inet fw routed { type filter hook forward priority 0; policy drop; }'"  # noqa: E501
 IPTABLES_DROP = "iptables -P INPUT DROP; iptables -P FORWARD DROP"
 
 
@@ -122,7 +122,7 @@ def test_small_volatile_disk_is_reported():
 
 
 def test_vxlan_rule_that_needs_conntrack_is_reported(tmp_path):
-    rule = "nft 'add rule inet fw in ct state new,established accept'"
+    rule = "nft 'add rule inet fw incoming ct state new,established accept'"
     with networks.lan() as lan:
         machine = lan.host()
         subprocess.run(machine.enter("sh", "-ec", f"{NFTABLES_DROP}; {rule}"), check=True)
