@@ -65,7 +65,7 @@ http {{
     proxy_set_header X-Forwarded-For $remote_addr;
     proxy_set_header X-Forwarded-Proto https;
     proxy_set_header Connection "";
-    upstream pooled {{ {servers} keepalive 32; }}
+    upstream pooled {{ {servers} keepalive 64; }}
     server {{ listen 8444 ssl; location / {{ proxy_pass http://pooled; }} }}
 }}
 """
@@ -164,7 +164,8 @@ def _hand_written_nginx(site: Site, ports: list[str]) -> Iterator[None]:
     servers = " ".join(f"server 127.0.0.1:{port};" for port in ports)
     (site.directory / "nginx.conf").write_text(_NGINX.format(servers=servers))
     command = ("nginx", "-e", "stderr", "-p", str(site.directory), "-c", "nginx.conf")
-    with subprocess.Popen(site.node.host.enter(*command)) as process:
+    # Like the proxy, it gets its own session, because the kernel divides CPU time by session.
+    with subprocess.Popen(site.node.host.enter(*command), start_new_session=True) as process:
         try:
             wait((site.directory / "nginx.pid").exists, "nginx")
             yield

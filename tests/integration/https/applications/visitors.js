@@ -27,7 +27,7 @@ async function visit(send, name, seconds) {
   for (let count = 0; isRunning; count++) {
     const outcome = await send(count % 2 ? "GET" : "POST", `/cgi-bin/wait?${seconds}`).catch(String);
     console.log(name, seconds, JSON.stringify(outcome));
-    await sleep(400); // nginx ends a connection after 1,000 requests.
+    await sleep(400); // Stay below the 1,000 requests after which nginx ends a connection.
   }
 }
 
