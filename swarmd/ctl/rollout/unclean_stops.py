@@ -85,7 +85,7 @@ async def _announce(remaining: Sized) -> None:
     click.echo(f"Waiting for the open requests of {counted(len(remaining), 'old task')}", err=True)
 
 
-def _watch_request(service_ids: Iterable[str]) -> api.WatchRequest:
+def _watch_request(service_ids: Iterable[str]) -> "api.WatchRequest":  # loaded on first use
     request = api.WatchRequest(include_old_object=True)
     for service_id in sorted(set(filter(None, service_ids))):
         for state in (api.TaskState.SHUTDOWN, api.TaskState.REMOVE):
