@@ -17,7 +17,8 @@ from workers.simulation.engine import PORT
 from workers.simulation.host import Host
 from workers.simulation.specs import INGRESS
 
-_DESTINATION: Final = re.compile(r"\d : (\d+\.[\d.]+)(?: \. (\d+))?")
+_DESTINATION: Final = re.compile(r"(?:\d :|dnat to) (\d+\.[\d.]+)(?:(?: \. |:)(\d+))?")
+_PARTIAL: Final = re.compile(r" >= |ip id |ip daddr \{")
 _MARK: Final = re.compile(r" : (0x\w+)")
 
 Destination = tuple[str, int | None]
@@ -79,7 +80,7 @@ def _follow_mesh(port: str, client: Host, hosts: Iterable[Host]) -> list[Destina
             destinations += _destinations(rule)
             if marks := _MARK.findall(rule):
                 route += [other for other in hosts if other not in route and _mark(other) in marks]
-            if " >= " not in rule:  # it takes all remaining connections
+            if not _PARTIAL.search(rule):  # it takes all remaining connections
                 break
     return destinations
 
