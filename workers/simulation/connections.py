@@ -17,7 +17,7 @@ from workers.simulation.engine import PORT
 from workers.simulation.host import Host
 from workers.simulation.specs import INGRESS
 
-_DESTINATION: Final = re.compile(r"(?:\d :|dnat to) (\d+\.[\d.]+)(?:(?: \. |:)(\d+))?")
+_DESTINATION: Final = re.compile(r"(?:\d :|l4proto tcp dnat to) (\d+\.[\d.]+)(?:(?: \. |:)(\d+))?")
 _PARTIAL: Final = re.compile(r" >= |ip id |ip daddr \{")
 _MARK: Final = re.compile(r" : (0x\w+)")
 
