@@ -72,7 +72,7 @@ def test_mistyped_image_and_a_full_disk():
         disks.fill(disk, keep_free=10 << 20)
         warning = f"{disk} is low on space"
         wait(lambda: warning in ctl(node, "node", "ls"), "the warning", SECONDS)
-        for command in ("status", "doctor"):
-            assert warning in node.swarmd(command).stdout
+        wait(lambda: warning in node.swarmd("status").stdout, "the node's own report", SECONDS)
+        assert warning in node.swarmd("doctor").stdout
         ctl(node, "service", "rm", "db")
         wait(lambda: before == client.images(quiet=True), "the image's removal", SECONDS)

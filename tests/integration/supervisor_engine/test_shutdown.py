@@ -32,11 +32,13 @@ async def test_shutdown_is_not_reported_as_an_exit(any_engine: HostEngine, numbe
     await first_line(clean)
     await first_line(slow)
     slow_pid = await task_pid(slow)
-    os.kill(any_engine.pid, number)
+    os.kill(supervisord := any_engine.pid, number)
     for controller in (clean, signalled):
         with pytest.raises(GoneError):
             await controller.wait()
     os.kill(slow_pid, signal.SIGKILL)
+    if number == signal.SIGHUP:  # While it restarts, the fixture can miss it.
+        os.kill(supervisord, signal.SIGKILL)
 
 
 async def test_task_stopped_with_supervisorctl_is_not_complete(engine: HostEngine) -> None:
