@@ -1,4 +1,4 @@
-"""A certificate arrives as soon as the name leads to a node, and deployments report it."""
+"""A certificate arrives as soon as the name resolves to a node, and deployments report it."""
 
 import json
 import subprocess

@@ -1,4 +1,4 @@
-"""Check whether a name leads to a proxy node, by fetching a challenge as the CA would.
+"""Check whether a proxy node serves a name, by fetching a challenge as the CA would.
 
 A deployer controls the name's records and the server behind them. So the ports and the request are
 fixed, the target of a redirect is never read, and no part of a response leaves this module.
