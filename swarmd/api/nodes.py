@@ -14,6 +14,8 @@ QUORUM_PLUGIN: Final = "Quorum"
 """The plugin type that advertises a node's etcd version."""
 FORMER_HOSTNAMES: Final = "swarmd.former-hostnames"
 """The node label that lists the other names that `node.hostname` constraints match."""
+SSH_ADDRESS: Final = "swarmd.ssh"
+"""The node label with the `ssh://` address at which `swarmctl node roll` logs in."""
 
 
 def is_ready(node: api.Node | None) -> bool:

@@ -110,6 +110,8 @@ class SystemdSystem(System):
 
     _INIT = """
         mount -t cgroup2 cgroup2 /sys/fs/cgroup
+        cat /proc/sys/kernel/random/uuid >/run/boot_id
+        mount --bind -o ro /run/boot_id /proc/sys/kernel/random/boot_id
         mount --make-rshared /
         echo ready
         read

@@ -1,4 +1,4 @@
-"""Run `swarmctl dial-stdio` on a manager with the system's `ssh`."""
+"""Start the system's `ssh`, and run `swarmctl dial-stdio` on a manager with it."""
 
 import os
 import re
@@ -11,7 +11,7 @@ import tempfile
 import time
 from hashlib import sha256
 from pathlib import Path
-from typing import Final
+from typing import IO, Final
 
 import click
 
@@ -32,7 +32,8 @@ _MAX_DIRECTORY_CHARS: Final = 60  # leaves room for ssh's temporary name in a so
 _NOTICE_SECONDS: Final = 2.0
 _MAX_GREETING_BYTES: Final = 1 << 20
 _GREETING: Final = re.compile(re.escape(MARKER).encode() + rb" (ok|error) (.*)\n")
-_SSH_FAILED, _NOT_FOUND = 255, 127
+FAILED: Final = 255
+_NOT_FOUND: Final = 127
 # If the shared connection is full or was created twice, ssh reports that and uses its own.
 _SHARING_NOTICE: Final = re.compile(
     r"(?m)^(?:mux_client_request_session: session request failed: Session open refused by peer"
@@ -89,7 +90,7 @@ class Session:
         self.host = host
         path = ("--socket", host.socket) if host.socket else ()
         remote_command = shlex.join(("swarmctl", "dial-stdio", *path, api))
-        options = [*_OPTIONS, *_choose_defaults(host), *(["-oBatchMode=yes"] if batch else [])]
+        command = command_line(host, remote_command, batch=batch)
         # Unlike a pipe, a file needs no reader, and a persistent connection may keep it open.
         self._stderr = tempfile.TemporaryFile()  # noqa: SIM115 - closed by close()
         self.socket, stdio = socket.socketpair()
@@ -98,7 +99,7 @@ class Session:
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
         try:
             self._process = subprocess.Popen(  # noqa: S603 - validated arguments, no shell
-                ["ssh", *options, *_destination(host), remote_command],  # noqa: S607
+                command,
                 stdin=stdio.fileno(),
                 stdout=stdio.fileno(),
                 stderr=self._stderr,
@@ -124,7 +125,7 @@ class Session:
                 data = self.socket.recv(4096, socket.MSG_PEEK)
                 data = self.socket.recv(data.find(b"\n") + 1 or len(data)) if data else b""
             except TimeoutError:  # ssh may be waiting for the user, as with a security key
-                notice = self._read_stderr().removeprefix(shown)
+                notice = read_messages(self._stderr).removeprefix(shown)
                 click.echo(printable_text(notice), nl=False, err=True)
                 shown += notice
                 continue
@@ -132,7 +133,7 @@ class Session:
                 data = b""
             if not data:
                 reason = self._describe_failure(output)
-                is_dropped = not output and _LOGIN_DROPPED.fullmatch(self._read_stderr())
+                is_dropped = not output and _LOGIN_DROPPED.fullmatch(read_messages(self._stderr))
                 raise (LoginDroppedError if is_dropped else UnavailableError)(reason)
             output += data
         self.socket.settimeout(None)
@@ -162,16 +163,11 @@ class Session:
             self._process.kill()
             return self._process.wait()
 
-    def _read_stderr(self) -> str:
-        text = os.pread(self._stderr.fileno(), _MAX_GREETING_BYTES, 0).decode(errors="replace")
-        return _SHARING_NOTICE.sub("", text.replace("\r", ""))
-
     def _describe_failure(self, output: bytes) -> str:
         status = self._wait()
-        messages = self._read_stderr().strip() or output.decode(errors="replace").strip()
-        if status == _SSH_FAILED:
-            ssh = shlex.join(word for word in ("ssh", *_destination(self.host)) if word != "--")
-            advice = next(text for key, text in _ADVICE.items() if key in messages).format(ssh=ssh)
+        messages = read_messages(self._stderr).strip() or output.decode(errors="replace").strip()
+        if status == FAILED:
+            advice = advise(self.host, messages)
         elif status == _NOT_FOUND:
             advice = "swarmctl is not on the PATH of SSH sessions: link it into /usr/local/bin"
         elif "No such command 'dial-stdio'" in messages:
@@ -182,6 +178,24 @@ class Session:
                 " shell and forced command"
             )
         return "\n    ".join((advice, *messages.splitlines()[-20:]))
+
+
+def command_line(host: Host, remote_command: str, *, batch: bool = False) -> list[str]:
+    """Return the arguments that run a command on the host. With `batch`, ssh never prompts."""
+    options = [*_OPTIONS, *_choose_defaults(host), *(["-oBatchMode=yes"] if batch else [])]
+    return ["ssh", *options, *_destination(host), remote_command]
+
+
+def read_messages(stderr: IO[bytes]) -> str:
+    """Return what ssh has written to the file so far."""
+    text = os.pread(stderr.fileno(), _MAX_GREETING_BYTES, 0).decode(errors="replace")
+    return _SHARING_NOTICE.sub("", text.replace("\r", ""))
+
+
+def advise(host: Host, messages: str) -> str:
+    """Return the cause and the fix of a failure of ssh itself."""
+    ssh = shlex.join(word for word in ("ssh", *_destination(host)) if word != "--")
+    return next(text for key, text in _ADVICE.items() if key in messages).format(ssh=ssh)
 
 
 def _destination(host: Host) -> list[str]:

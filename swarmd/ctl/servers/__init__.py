@@ -1,0 +1,1 @@
+"""Add, upgrade and reboot the hosts of a cluster through SSH."""
