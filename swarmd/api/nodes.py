@@ -16,6 +16,10 @@ FORMER_HOSTNAMES: Final = "swarmd.former-hostnames"
 """The node label that lists the other names that `node.hostname` constraints match."""
 SSH_ADDRESS: Final = "swarmd.ssh"
 """The node label with the `ssh://` address at which `swarmctl node roll` logs in."""
+REBOOTING: Final = "swarmd.rebooting"
+"""The node label that `swarmctl node roll --reboot` sets. Its value is the earlier availability."""
+REBOOT_FEATURE: Final = "node.reboot"
+"""The key in `kinds.SINCE` of the managers that act on that label."""
 
 
 def is_ready(node: api.Node | None) -> bool:
@@ -47,6 +51,16 @@ def is_paused(node: api.Node | None) -> bool:
 def is_drained(node: api.Node | None) -> bool:
     """Return whether the node's tasks must move to other nodes."""
     return node is not None and node.spec.availability == api.NodeSpec.Availability.DRAIN
+
+
+def is_rebooting(node: api.Node | None) -> bool:
+    """Return whether a roll has begun to reboot the node, and has not seen it recover yet."""
+    return node is not None and REBOOTING in node.spec.annotations.labels
+
+
+def is_in_maintenance(node: api.Node | None) -> bool:
+    """Return whether an operator has taken the node out of service."""
+    return is_drained(node) or is_rebooting(node)
 
 
 def is_accepted(node: api.Node | None) -> bool:

@@ -110,6 +110,15 @@ class Cloud(contextlib.ExitStack):
 
     def power_off(self, server: SystemdSystem) -> None:
         server.shut_down()
+        self._unplug(server)
+
+    def finish_reboot(self, server: SystemdSystem) -> None:
+        """Wait until the server has shut itself down, and boot it, as its firmware would."""
+        server.wait_for_halt()
+        self._unplug(server)
+        self.power_on(server)
+
+    def _unplug(self, server: SystemdSystem) -> None:
         self._power[server].close()
         # The network namespace can outlive its processes, and would keep the server's addresses.
         with contextlib.suppress(subprocess.CalledProcessError):

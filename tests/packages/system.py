@@ -142,4 +142,10 @@ class SystemdSystem(System):
 
     def shut_down(self) -> None:
         self.init.send_signal(_POWER_OFF)
+        self.wait_for_halt()
+
+    def wait_for_halt(self) -> None:
         self._unshare.wait(_COMMAND_TIMEOUT)
+
+    def has_halted(self) -> bool:
+        return self._unshare.poll() is not None

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from swarmd.api.protos import plugin_pb2 as swarmd_dot_api_dot_protos_dot_plugin__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#swarmd/api/protos/maintenance.proto\x12\tswarmd.v1\x1a\x1eswarmd/api/protos/plugin.proto\"\'\n\x13ReplaceTasksRequest\x12\x10\n\x08task_ids\x18\x01 \x03(\t\"\x16\n\x14ReplaceTasksResponse\"\x84\x02\n\nTaskChange\x12,\n\x06\x61\x63tion\x18\x01 \x01(\x0e\x32\x1c.swarmd.v1.TaskChange.Action\x12\x12\n\nservice_id\x18\x02 \x01(\t\x12\x14\n\x0cservice_name\x18\x03 \x01(\t\x12\x0c\n\x04slot\x18\x04 \x01(\x04\x12\x0f\n\x07task_id\x18\x05 \x01(\t\x12\x14\n\x0c\x66rom_node_id\x18\x06 \x01(\t\x12\x12\n\nto_node_id\x18\x07 \x01(\t\x12\x0e\n\x06reason\x18\x08 \x01(\t\"E\n\x06\x41\x63tion\x12\x0b\n\x07UNKNOWN\x10\x00\x12\x08\n\x04MOVE\x10\x01\x12\t\n\x05START\x10\x02\x12\x08\n\x04STOP\x10\x03\x12\x0f\n\x0bUNAVAILABLE\x10\x04\"8\n\x10RebalanceRequest\x12\x13\n\x0bservice_ids\x18\x01 \x03(\t\x12\x0f\n\x07\x64ry_run\x18\x02 \x01(\x08\"\xa5\x01\n\x11RebalanceResponse\x12$\n\x05moves\x18\x01 \x03(\x0b\x32\x15.swarmd.v1.TaskChange\x12:\n\x07skipped\x18\x02 \x03(\x0b\x32).swarmd.v1.RebalanceResponse.SkippedEntry\x1a.\n\x0cSkippedEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xa7\x01\n\x0bPlanRequest\x12\x18\n\x10\x64rained_node_ids\x18\x01 \x03(\t\x12\x15\n\rlost_node_ids\x18\x02 \x03(\t\x12\x36\n\x08replicas\x18\x03 \x03(\x0b\x32$.swarmd.v1.PlanRequest.ReplicasEntry\x1a/\n\rReplicasEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"\xb8\x01\n\x0cPlanResponse\x12&\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x15.swarmd.v1.TaskChange\x12\x14\n\x0closes_quorum\x18\x02 \x01(\x08\x12\x32\n\x08\x61\x66\x66\x65\x63ted\x18\x03 \x03(\x0b\x32 .swarmd.v1.PlanResponse.Affected\x1a\x36\n\x08\x41\x66\x66\x65\x63ted\x12\x14\n\x0cservice_name\x18\x01 \x01(\t\x12\x14\n\x0c\x64\x65pendencies\x18\x02 \x03(\t\"7\n\x10PairNodesRequest\x12\x10\n\x08\x66irst_id\x18\x01 \x01(\t\x12\x11\n\tsecond_id\x18\x02 \x01(\t\"\x13\n\x11PairNodesResponse\"s\n\x0fTransferRequest\x12\x13\n\x0bnetwork_ids\x18\x01 \x03(\t\x12\x12\n\nto_engines\x18\x02 \x01(\x08\x12\x17\n\x0fvacated_node_id\x18\x03 \x01(\t\x12\x0f\n\x07\x64ry_run\x18\x04 \x01(\x08\x12\r\n\x05\x66orce\x18\x05 \x01(\x08\"I\n\x10TransferResponse\x12&\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x15.swarmd.v1.TaskChange\x12\r\n\x05risks\x18\x02 \x03(\t2\xd5\x03\n\x0bMaintenance\x12\x64\n\x0cReplaceTasks\x12\x1e.swarmd.v1.ReplaceTasksRequest\x1a\x1f.swarmd.v1.ReplaceTasksResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12[\n\tRebalance\x12\x1b.swarmd.v1.RebalanceRequest\x1a\x1c.swarmd.v1.RebalanceResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12L\n\x04Plan\x12\x16.swarmd.v1.PlanRequest\x1a\x17.swarmd.v1.PlanResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12[\n\tPairNodes\x12\x1b.swarmd.v1.PairNodesRequest\x1a\x1c.swarmd.v1.PairNodesResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12X\n\x08Transfer\x12\x1a.swarmd.v1.TransferRequest\x1a\x1b.swarmd.v1.TransferResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#swarmd/api/protos/maintenance.proto\x12\tswarmd.v1\x1a\x1eswarmd/api/protos/plugin.proto\"\'\n\x13ReplaceTasksRequest\x12\x10\n\x08task_ids\x18\x01 \x03(\t\"\x16\n\x14ReplaceTasksResponse\"\x84\x02\n\nTaskChange\x12,\n\x06\x61\x63tion\x18\x01 \x01(\x0e\x32\x1c.swarmd.v1.TaskChange.Action\x12\x12\n\nservice_id\x18\x02 \x01(\t\x12\x14\n\x0cservice_name\x18\x03 \x01(\t\x12\x0c\n\x04slot\x18\x04 \x01(\x04\x12\x0f\n\x07task_id\x18\x05 \x01(\t\x12\x14\n\x0c\x66rom_node_id\x18\x06 \x01(\t\x12\x12\n\nto_node_id\x18\x07 \x01(\t\x12\x0e\n\x06reason\x18\x08 \x01(\t\"E\n\x06\x41\x63tion\x12\x0b\n\x07UNKNOWN\x10\x00\x12\x08\n\x04MOVE\x10\x01\x12\t\n\x05START\x10\x02\x12\x08\n\x04STOP\x10\x03\x12\x0f\n\x0bUNAVAILABLE\x10\x04\"8\n\x10RebalanceRequest\x12\x13\n\x0bservice_ids\x18\x01 \x03(\t\x12\x0f\n\x07\x64ry_run\x18\x02 \x01(\x08\"\xa5\x01\n\x11RebalanceResponse\x12$\n\x05moves\x18\x01 \x03(\x0b\x32\x15.swarmd.v1.TaskChange\x12:\n\x07skipped\x18\x02 \x03(\x0b\x32).swarmd.v1.RebalanceResponse.SkippedEntry\x1a.\n\x0cSkippedEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xbb\x01\n\x0bPlanRequest\x12\x18\n\x10\x64rained_node_ids\x18\x01 \x03(\t\x12\x15\n\rlost_node_ids\x18\x02 \x03(\t\x12\x36\n\x08replicas\x18\x03 \x03(\x0b\x32$.swarmd.v1.PlanRequest.ReplicasEntry\x12\x12\n\nkeeps_data\x18\x04 \x01(\x08\x1a/\n\rReplicasEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"\xb8\x01\n\x0cPlanResponse\x12&\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x15.swarmd.v1.TaskChange\x12\x14\n\x0closes_quorum\x18\x02 \x01(\x08\x12\x32\n\x08\x61\x66\x66\x65\x63ted\x18\x03 \x03(\x0b\x32 .swarmd.v1.PlanResponse.Affected\x1a\x36\n\x08\x41\x66\x66\x65\x63ted\x12\x14\n\x0cservice_name\x18\x01 \x01(\t\x12\x14\n\x0c\x64\x65pendencies\x18\x02 \x03(\t\"7\n\x10PairNodesRequest\x12\x10\n\x08\x66irst_id\x18\x01 \x01(\t\x12\x11\n\tsecond_id\x18\x02 \x01(\t\"\x13\n\x11PairNodesResponse\"s\n\x0fTransferRequest\x12\x13\n\x0bnetwork_ids\x18\x01 \x03(\t\x12\x12\n\nto_engines\x18\x02 \x01(\x08\x12\x17\n\x0fvacated_node_id\x18\x03 \x01(\t\x12\x0f\n\x07\x64ry_run\x18\x04 \x01(\x08\x12\r\n\x05\x66orce\x18\x05 \x01(\x08\"I\n\x10TransferResponse\x12&\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x15.swarmd.v1.TaskChange\x12\r\n\x05risks\x18\x02 \x03(\t2\xd5\x03\n\x0bMaintenance\x12\x64\n\x0cReplaceTasks\x12\x1e.swarmd.v1.ReplaceTasksRequest\x1a\x1f.swarmd.v1.ReplaceTasksResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12[\n\tRebalance\x12\x1b.swarmd.v1.RebalanceRequest\x1a\x1c.swarmd.v1.RebalanceResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12L\n\x04Plan\x12\x16.swarmd.v1.PlanRequest\x1a\x17.swarmd.v1.PlanResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12[\n\tPairNodes\x12\x1b.swarmd.v1.PairNodesRequest\x1a\x1c.swarmd.v1.PairNodesResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12X\n\x08Transfer\x12\x1a.swarmd.v1.TransferRequest\x1a\x1b.swarmd.v1.TransferResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -61,21 +61,21 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_REBALANCERESPONSE_SKIPPEDENTRY']._serialized_start=588
   _globals['_REBALANCERESPONSE_SKIPPEDENTRY']._serialized_end=634
   _globals['_PLANREQUEST']._serialized_start=637
-  _globals['_PLANREQUEST']._serialized_end=804
-  _globals['_PLANREQUEST_REPLICASENTRY']._serialized_start=757
-  _globals['_PLANREQUEST_REPLICASENTRY']._serialized_end=804
-  _globals['_PLANRESPONSE']._serialized_start=807
-  _globals['_PLANRESPONSE']._serialized_end=991
-  _globals['_PLANRESPONSE_AFFECTED']._serialized_start=937
-  _globals['_PLANRESPONSE_AFFECTED']._serialized_end=991
-  _globals['_PAIRNODESREQUEST']._serialized_start=993
-  _globals['_PAIRNODESREQUEST']._serialized_end=1048
-  _globals['_PAIRNODESRESPONSE']._serialized_start=1050
-  _globals['_PAIRNODESRESPONSE']._serialized_end=1069
-  _globals['_TRANSFERREQUEST']._serialized_start=1071
-  _globals['_TRANSFERREQUEST']._serialized_end=1186
-  _globals['_TRANSFERRESPONSE']._serialized_start=1188
-  _globals['_TRANSFERRESPONSE']._serialized_end=1261
-  _globals['_MAINTENANCE']._serialized_start=1264
-  _globals['_MAINTENANCE']._serialized_end=1733
+  _globals['_PLANREQUEST']._serialized_end=824
+  _globals['_PLANREQUEST_REPLICASENTRY']._serialized_start=777
+  _globals['_PLANREQUEST_REPLICASENTRY']._serialized_end=824
+  _globals['_PLANRESPONSE']._serialized_start=827
+  _globals['_PLANRESPONSE']._serialized_end=1011
+  _globals['_PLANRESPONSE_AFFECTED']._serialized_start=957
+  _globals['_PLANRESPONSE_AFFECTED']._serialized_end=1011
+  _globals['_PAIRNODESREQUEST']._serialized_start=1013
+  _globals['_PAIRNODESREQUEST']._serialized_end=1068
+  _globals['_PAIRNODESRESPONSE']._serialized_start=1070
+  _globals['_PAIRNODESRESPONSE']._serialized_end=1089
+  _globals['_TRANSFERREQUEST']._serialized_start=1091
+  _globals['_TRANSFERREQUEST']._serialized_end=1206
+  _globals['_TRANSFERRESPONSE']._serialized_start=1208
+  _globals['_TRANSFERRESPONSE']._serialized_end=1281
+  _globals['_MAINTENANCE']._serialized_start=1284
+  _globals['_MAINTENANCE']._serialized_end=1753
 # @@protoc_insertion_point(module_scope)

@@ -223,6 +223,9 @@ class PlanRequest(_message.Message):
     DRAINED_NODE_IDS_FIELD_NUMBER: _builtins.int
     LOST_NODE_IDS_FIELD_NUMBER: _builtins.int
     REPLICAS_FIELD_NUMBER: _builtins.int
+    KEEPS_DATA_FIELD_NUMBER: _builtins.int
+    keeps_data: _builtins.bool
+    """Replicas with local data wait for the drained nodes, as in a roll's reboot."""
     @_builtins.property
     def drained_node_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -237,10 +240,11 @@ class PlanRequest(_message.Message):
         drained_node_ids: _abc.Iterable[_builtins.str] | None = ...,
         lost_node_ids: _abc.Iterable[_builtins.str] | None = ...,
         replicas: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        keeps_data: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["drained_node_ids", b"drained_node_ids", "lost_node_ids", b"lost_node_ids", "replicas", b"replicas"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["drained_node_ids", b"drained_node_ids", "keeps_data", b"keeps_data", "lost_node_ids", b"lost_node_ids", "replicas", b"replicas"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -115,9 +115,11 @@ class Summary:
 
     @cached_property
     def is_in_maintenance(self) -> bool:
-        """Whether a node is drained or was shut down cleanly, so that replicas may have to wait."""
+        """Whether a node is drained, rebooting or shut down, so that replicas may have to wait."""
         members = self.facts.nodes.values()
-        return any(nodes.is_drained(node) or nodes.announced_shutdown(node) for node in members)
+        return any(
+            nodes.is_in_maintenance(node) or nodes.announced_shutdown(node) for node in members
+        )
 
 
 def _worst(summary: Summary) -> Replica:

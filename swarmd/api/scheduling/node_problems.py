@@ -87,8 +87,10 @@ def of(node: api.Node) -> dict[ProblemKind, str]:
 
 
 def summaries(node: api.Node) -> list[str]:
-    """Return a line for each of the node's problems, and for a pending restart of supervisord."""
+    """Return a line for each of the node's problems, and for a pending reboot or restart."""
     lines = [f"{kind}: {message}" for kind, message in of(node).items()]
+    if nodes.is_rebooting(node):
+        lines.append("rebooting: its roll has not finished")
     return lines + [
         f"restart pending: supervisord runs the plugin of swarmd {clean(plugin.name)}"
         for plugin in node.description.engine.plugins

@@ -70,6 +70,7 @@ SINCE: Final[dict[str, str]] = {
     "service.artifact-writable": "0.5.0",
     "grant.limits": "0.5.0",
     "record": "0.6.0",
+    "node.reboot": "0.6.0",
     "service.secret-env-format": "0.6.0",
     "service.data-name": "0.6.0",
     "proxy.routing": "0.6.0",

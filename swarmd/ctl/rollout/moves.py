@@ -60,13 +60,17 @@ async def follow(
 
 
 async def follow_changes(
-    control: Control, changes: Sequence[TaskChange], timeout_seconds: float | None
+    control: Control,
+    changes: Sequence[TaskChange],
+    timeout_seconds: float | None,
+    *,
+    quiet: bool = False,
 ) -> None:
     """Follow the tasks that the manager has reported as moving."""
     service_ids = sorted({change.service_id for change in changes})
     by_id = {task.id: task for task in await list_tasks(control, service_ids=service_ids)}
     moving = [by_id[change.task_id] for change in changes if change.task_id in by_id]
-    await follow(control, moving, timeout_seconds)
+    await follow(control, moving, timeout_seconds, quiet=quiet)
 
 
 def _is_stopping(task_id: str, slot: Sequence[api.Task], node: api.Node | None) -> bool:

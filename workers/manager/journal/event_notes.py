@@ -87,7 +87,7 @@ def _of_decision(new: api.Task, old: api.Task, tx: ReadTx) -> Iterator[_Happenin
             yield Category.FAILURE, "moved", notice
     elif tasks.is_wanted_job(old) and not (tasks.is_wanted_job(new) or tasks.is_terminal(new)):
         if moves.reason(old, node):
-            note = task_notes.describe_move(new, new)
+            note = task_notes.describe_move(new, new, tx)
             yield Category.CHANGE, note.what, note.why
         elif reason := task_notes.node_loss_reason(new, node):
             yield Category.FAILURE, "lost", reason

@@ -74,7 +74,7 @@ def _describe_update(
         # A replacement that was prepared in advance is named in the event.
         successor = created.pop(_replica(tx, new), None) or tx.tasks.get(change.reason)
         if successor is not None and moves.source_id(successor) == new.id:
-            yield describe_move(new, successor)
+            yield describe_move(new, successor, tx)
         else:
             yield _describe_stop(new, successor, tx)
     elif new.status.state == _ASSIGNED > old.status.state:
@@ -91,12 +91,14 @@ def new_local_restarts(new: api.Task, old: api.Task) -> int:
     return max(0, count - conditions.local_restarts(old.status)) if count else 0
 
 
-def describe_move(task: api.Task, successor: api.Task) -> Note:
+def describe_move(task: api.Task, successor: api.Task, tx: ReadTx) -> Note:
     requested = TaskLabel.MOVE.read(task)
     if not requested:
         return task_note(task, "restarted", "its node is drained", task.node_id, successor)
     if requested == moves.Reason.REBALANCE:
         return task_note(task, "moved", "the service was rebalanced", successor=successor)
+    if nodes.is_rebooting(tx.nodes.get(task.node_id)):
+        return task_note(task, "moved", "its node is about to reboot", successor=successor)
     is_too_large = causes.of_move(task, None) is causes.Cause.MEMORY_LIMIT
     reason = "it exceeded its memory threshold" if is_too_large else "requested by user"
     return task_note(task, "restarted", reason, successor=successor)

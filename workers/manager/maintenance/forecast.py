@@ -91,6 +91,8 @@ async def forecast(
         node_ids = sorted({*request.drained_node_ids, *request.lost_node_ids})
         affected = [task for node_id in node_ids for task in tx.tasks.find(by.node(node_id))]
         await apply(store, [partial(_evict, task_id=t.id, now=now, rng=rng) for t in affected])
+        if request.keeps_data:
+            await apply(store, [partial(_pause, node_id=key) for key in request.drained_node_ids])
         await settle(store, clock, rng)
         changes = sorted(
             _compare(tx, before, request),
@@ -134,6 +136,12 @@ def _edit_node(tx: WriteTx, node_id: str, request: PlanRequest) -> None:
         node.spec.availability = api.NodeSpec.Availability.DRAIN
     if node_id in request.lost_node_ids:
         node.status.state = api.NodeStatus.State.DOWN
+    tx.nodes.update(node)
+
+
+def _pause(tx: WriteTx, node_id: str) -> None:
+    node = tx.nodes.copy(node_id)
+    node.spec.availability = api.NodeSpec.Availability.PAUSE
     tx.nodes.update(node)
 
 

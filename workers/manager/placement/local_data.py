@@ -47,7 +47,9 @@ def wait_seconds(service: api.Service | None) -> float:
 
 def may_return(task: api.Task, node: api.Node) -> bool:
     """Return False if the node is lost or drained, or if the constraints exclude it."""
-    is_lost = nodes.is_down(node) and not nodes.announced_shutdown(node)
+    is_lost = nodes.is_down(node) and not (
+        nodes.announced_shutdown(node) or nodes.is_rebooting(node)
+    )
     return not (is_lost or nodes.is_drained(node)) and fit.satisfies(task.spec, node)
 
 

@@ -143,7 +143,9 @@ class ProxyApi(ProxyServicer):
         while True:
             tx = self._store.view()
             with self._guard:
-                selected = {node.id: nodes.is_drained(node) for node in status.selected_nodes(tx)}
+                selected = {
+                    node.id: nodes.is_in_maintenance(node) for node in status.selected_nodes(tx)
+                }
                 self._plan.set((_table_to_send(tx), selected))
             self._reports = {
                 key: report for key, report in self._reports.items() if tx.nodes.get(key)

@@ -19,7 +19,8 @@ class DataWaits:
     def hold(self, tx: ReadTx, task: api.Task, node: api.Node, obstacle: str) -> str:
         """Return why a task waits for a node that cannot take it, or "" if it may leave.
 
-        Only the wait through an outage is limited. A node that is full or paused keeps the task.
+        Only the wait through an outage is limited. A node that is full, paused or being rebooted by
+        a roll keeps the task.
         """
         data_node_id = local_data.node_id(tx, task)
         if not data_node_id or hosts.node_for(tx, data_node_id, task) != node.id:
@@ -27,7 +28,7 @@ class DataWaits:
         if not local_data.may_return(task, node) or local_data.is_crowded_out(tx, task, node):
             return ""
         limit = ""
-        if local_data.is_in_outage(task, node):
+        if local_data.is_in_outage(task, node) and not nodes.is_rebooting(node):
             now = self._clock.monotonic()
             seconds = local_data.wait_seconds(tx.services.get(task.service_id))
             deadline = self._started.setdefault(task.id, now) + seconds

@@ -80,6 +80,9 @@ _FILTERS: dict[str, Predicate] = {
             "swarmd.ctl.commands.node.pairing",
             "Pair the Docker Engine and the swarmd node of one host",
         ),
+        "roll": LazyCommand(
+            "swarmd.ctl.commands.node.roll", "Patch, upgrade or reboot every node in turn"
+        ),
     },
 )
 def node() -> None:

@@ -1,0 +1,84 @@
+"""The reasons to refuse a roll before it changes a node."""
+
+import contextlib
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from swarmd import api, locations
+from swarmd.api import nodes
+from swarmd.api.scheduling import pairs
+from swarmd.api.settings import kinds
+from swarmd.ctl.client.connection import Control
+from swarmd.ctl.client.resolve import display_name
+from swarmd.ctl.servers import downgrades
+from swarmd.ctl.servers.roll.hosts import Server
+from swarmd.ctl.servers.roll.job import Job
+from swarmd.security import unlock_key
+from swarmd.system.boot_ids import kernel_boot_id
+
+_MIN_SAFE_MANAGERS: Final = 3
+
+
+def is_older(version: str, other: str) -> bool:
+    return bool(version) and _numbers(version) < _numbers(other)
+
+
+def _numbers(version: str) -> list[int]:
+    return list(map(int, re.findall(r"\d+", version)[:3]))
+
+
+def describe_quorum_loss(members: Iterable[api.Node]) -> str:
+    """Return the consequence of restarting a manager, or "" if the quorum survives it."""
+    count = sum(map(nodes.is_manager, members))
+    if count >= _MIN_SAFE_MANAGERS:
+        return ""
+    return (
+        f"With {'one manager' if count == 1 else 'two managers'}, each manager's restart loses the"
+        " quorum. Until it is back, commands fail, no task moves, and at-most-one tasks can stop."
+    )
+
+
+async def find_obstacles(
+    control: Control, job: Job, targets: Sequence[tuple[api.Node, Server]]
+) -> list[str]:
+    """Return why these nodes cannot be restarted or rebooted, each with its fix."""
+    found, older = list[str](), set[str]()
+    key = (await control.ca.GetUnlockKey(api.GetUnlockKeyRequest())).unlock_key
+    for node, server in targets:
+        version = job.version or server.installed
+        if is_older(version, server.running):
+            older.add(version)
+        if job.reboot:
+            found += _reboot_obstacles(node, server, version)
+        if key and nodes.is_manager(node) and not await _has_unlock_key(server, key):
+            found.append(
+                f"{display_name(node)} would come back locked: run `swarmctl cluster update"
+                " --no-autolock`, and enable it again after the roll"
+            )
+    for version in sorted(older):
+        lines = await downgrades.find_obstacles(control, version)
+        found += (f"not supported by {version}: {line}" for line in lines)
+    return found
+
+
+def _reboot_obstacles(node: api.Node, server: Server, version: str) -> Iterator[str]:
+    name, since = display_name(node), kinds.SINCE[nodes.REBOOT_FEATURE]
+    with contextlib.suppress(OSError):  # the client need not run Linux
+        if server.boot_id == kernel_boot_id():
+            yield (
+                f"{name} runs this command, and would reboot: run it on a machine outside the"
+                " cluster, with --host ssh://MANAGER"
+            )
+    if server.is_unit_disabled:
+        yield f"{name} would not start swarmd at boot: run `systemctl enable swarmd` there"
+    if pairs.partner_id(node):
+        yield f"{name} shares its host with a Docker Engine node: finish the migration first"
+    is_supported = kinds.reads(node, nodes.REBOOT_FEATURE) and not is_older(version, since)
+    if nodes.is_manager(node) and not is_supported:
+        yield f"--reboot needs swarmd {since} on {name}: change the version in a separate roll"
+
+
+async def _has_unlock_key(server: Server, key: bytes) -> bool:
+    script = f"grep -sFf - {locations.SYSTEM.config} | grep -qiE '^\\s*unlock[-_]key'"
+    return not (await server.shell.run(script, unlock_key.encode(key).encode())).status

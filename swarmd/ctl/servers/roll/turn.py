@@ -1,0 +1,146 @@
+"""The steps of a roll on one node."""
+
+import asyncio
+import os
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from swarmd import api
+from swarmd.api import nodes
+from swarmd.api.display.words import counted
+from swarmd.ctl.client.connection import Control
+from swarmd.ctl.client.resolve import display_name, list_all
+from swarmd.ctl.rollout.moves import follow_changes
+from swarmd.ctl.servers import packages
+from swarmd.ctl.servers.roll import checks, draining, health, hosts
+from swarmd.ctl.servers.roll.hosts import Directory, Server
+from swarmd.ctl.servers.roll.job import Job
+from swarmd.ctl.servers.roll.position import Lock, Step
+from swarmd.ctl.servers.roll.waiting import listed, report, retry, wait_until_clear
+from swarmd.errors import FailedPreconditionError, SwarmError
+
+_STABLE_SECONDS: Final = 5.0
+_BALANCER_SECONDS: Final = 10.0  # for a load balancer to notice that /swarmd-health fails
+
+
+@dataclass(frozen=True, slots=True)
+class Turn:
+    """One node's turn, which continues from the stored step."""
+
+    control: Control
+    job: Job
+    lock: Lock
+    directory: Directory
+    node: api.Node
+
+    async def run(self) -> None:
+        position = self.lock.position
+        await self._wait_for_cluster(with_services=False)
+        server = await self.directory.find(self.node)
+        has_rebooted = position.step == Step.RESTART and server.boot_id != position.boot_id
+        if position.step != Step.RECOVER and not has_rebooted:
+            await self._change(server)
+        await self._advance(Step.RECOVER)
+        report("waiting for the node and the services")
+        await self._wait_for_cluster(stable_seconds=_STABLE_SECONDS)
+        await self._request(draining.restore)
+        await self._run_hook("--after", self.job.after)
+
+    async def _change(self, server: Server) -> None:
+        job, position = self.job, self.lock.position
+        await self._run_hook("--before", job.before)
+        if job.reboot:
+            report("draining")
+            withdrawn_at = time.monotonic() + _BALANCER_SECONDS
+            await self._drain()
+            await self._wait_for_cluster(stable_seconds=withdrawn_at - time.monotonic())
+        await self._advance(position.step)
+        if position.step == Step.UPDATE:
+            await self._update(server)
+            server = await self.directory.find(self.node)
+        if not (job.reboot or job.package or server.is_outdated):
+            return
+        # The command may have changed the version, and tasks or faults may have arrived meanwhile.
+        await self._check_restart(server)
+        if job.reboot:
+            await self._drain()
+        await self._wait_for_cluster(with_services=False, with_self=False)
+        position.boot_id = server.boot_id
+        await self._advance(Step.RESTART)
+        if job.reboot:
+            report("rebooting")
+            await hosts.reboot(server, job.timeout_seconds)
+        else:
+            report("restarting swarmd")
+            await hosts.run(server.shell, "the restart", "swarmd restart", f"{position.id}.restart")
+
+    async def _drain(self) -> None:
+        position, seconds = self.lock.position, self.job.timeout_seconds
+        await self._request(draining.pause)
+        request = partial(draining.request_moves, self.control, self.node.id, position.running)
+        if changes := await retry(request, seconds):
+            report(f"moving {counted(len(changes), 'replica')}")
+            position.moved = sorted({*position.moved, *(item.service_id for item in changes)})
+            await self._advance(position.step)
+            await follow_changes(self.control, changes, seconds, quiet=True)
+        unfinished = partial(draining.unfinished_tasks, self.control, self.node.id)
+        await wait_until_clear(unfinished, seconds)
+        await self._request(draining.unpause)
+
+    async def _update(self, server: Server) -> None:
+        key = self.lock.position.id
+        if package := self.job.package:
+            report(f"installing swarmd {package.version}")
+            script = await packages.stage(server.shell, package)
+            await server.shell.check("install the package", script)
+        if self.job.command:
+            report("running the command")
+            await hosts.run(server.shell, "the command", self.job.command, f"{key}.command")
+
+    async def _check_restart(self, server: Server) -> None:
+        async def find_obstacles() -> list[str]:
+            found = await checks.find_obstacles(self.control, self.job, [(self.node, server)])
+            loss = checks.describe_quorum_loss(await list_all(self.control, "node"))
+            if loss and nodes.is_manager(self.node) and not self.job.may_lose_quorum:
+                found.append(f"{loss} Use --yes to accept that.")
+            return found
+
+        if obstacles := await retry(find_obstacles, self.job.timeout_seconds):
+            problem = f"swarmd {server.installed} is installed, but was not started"
+            raise FailedPreconditionError(listed(problem, obstacles))
+
+    async def _wait_for_cluster(
+        self, *, with_services: bool = True, with_self: bool = True, stable_seconds: float = 0
+    ) -> None:
+        position = self.lock.position
+
+        async def find_problems() -> list[str]:
+            members = await list_all(self.control, "node")
+            selected = (node for node in members if with_self or node.id != self.node.id)
+            states = await health.read_services(self.control) if with_services else ()
+            return [
+                *health.unready_nodes(selected, position.degraded),
+                *health.worsened_services(states, position.running),
+            ]
+
+        await wait_until_clear(find_problems, self.job.timeout_seconds, stable_seconds)
+
+    async def _advance(self, step: str) -> None:
+        """Store the next step. This also confirms that the lock is still held."""
+        self.lock.position.step = step
+        await retry(self.lock.save, self.job.timeout_seconds)
+
+    async def _request(self, change: Callable[[Control, str], Awaitable[None]]) -> None:
+        await retry(partial(change, self.control, self.node.id), self.job.timeout_seconds)
+
+    async def _run_hook(self, flag: str, command: str) -> None:
+        if not command:
+            return
+        report(f"running the {flag} command")
+        variables = {"NODE_NAME": display_name(self.node), "NODE_ADDRESS": self.node.status.addr}
+        process = await asyncio.create_subprocess_shell(command, env=os.environ | variables)
+        if status := await process.wait():
+            raise SwarmError(f"the {flag} command failed with exit status {status}")
