@@ -20,11 +20,11 @@ from swarmd.ctl.importers.directives import Section
 from swarmd.ctl.importers.draft import Service, restart_together, service_name
 from swarmd.ctl.importers.sources import ConversionError
 from swarmd.ctl.supervisord import checks, log_files, predecessor
+from swarmd.ctl.supervisord.detection import ENDPOINT_VARIABLE
 from swarmd.ctl.supervisord.predecessor import Predecessor
 from swarmd.ctl.supervisord.settings import (
     PASSWORD_VARIABLE,
     SERVICE,
-    VARIABLE,
     EndpointSettings,
     find_user,
 )
@@ -211,7 +211,7 @@ def _with_endpoint(stack: Stack, settings: EndpointSettings, source: Source) -> 
     definition: dict[str, Any] = {
         "command": [*swarmd_command(), "supervisor-endpoint"],
         "user": str(os.getuid()),
-        "environment": {VARIABLE: settings.encode(), "GRPC_ENABLE_FORK_SUPPORT": "0"},
+        "environment": {ENDPOINT_VARIABLE: settings.encode(), "GRPC_ENABLE_FORK_SUPPORT": "0"},
         "x-swarmd": {"run_at_boot": True, "notify": True},
         "deploy": {"restart_policy": {"condition": "any"}, **restart_together(1)},
     }

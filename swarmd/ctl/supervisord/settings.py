@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from swarmd import api
+from swarmd.ctl.supervisord.detection import ENDPOINT_VARIABLE
 from swarmd.ctl.supervisord.predecessor import Predecessor
 from swarmd.errors import FailedPreconditionError
 from swarmd.system.file_access import User, as_user
 
 SERVICE: Final = "endpoint"
-VARIABLE: Final = "SUPERVISOR_ENDPOINT"
 PASSWORD_VARIABLE: Final = "SUPERVISOR_ENDPOINT_PASSWORD_{}"  # noqa: S105 - by server index
 _FORMAT: Final = 1
 
@@ -87,7 +87,7 @@ class EndpointSettings:
     def of_service(cls, service: api.Service) -> Self | None:
         """Return the settings of an endpoint. No deployer can run a service as the node's user."""
         container = service.spec.task.container
-        text = dict(entry.partition("=")[::2] for entry in container.env).get(VARIABLE)
+        text = dict(entry.partition("=")[::2] for entry in container.env).get(ENDPOINT_VARIABLE)
         is_admins = container.image == "host" and container.user == str(os.getuid())
         return cls.decode(text) if text and is_admins else None
 

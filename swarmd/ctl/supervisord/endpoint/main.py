@@ -10,6 +10,7 @@ from supervisor import rpcinterface, web
 from supervisor.medusa.asyncore_25 import ExitNow
 
 from swarmd.ctl.supervisord import log_files
+from swarmd.ctl.supervisord.detection import ENDPOINT_VARIABLE
 from swarmd.ctl.supervisord.endpoint import limits
 from swarmd.ctl.supervisord.endpoint.cluster import Cluster
 from swarmd.ctl.supervisord.endpoint.daemon import Daemon
@@ -17,7 +18,6 @@ from swarmd.ctl.supervisord.endpoint.interface import Interface
 from swarmd.ctl.supervisord.settings import (
     PASSWORD_VARIABLE,
     SERVICE,
-    VARIABLE,
     EndpointSettings,
     find_user,
 )
@@ -29,9 +29,9 @@ from swarmd.system import trusted_paths
 @click.command(hidden=True)
 def main() -> None:
     """Serve Supervisor's API for a stack."""
-    if VARIABLE not in os.environ:
+    if ENDPOINT_VARIABLE not in os.environ:
         raise click.UsageError("The node runs this command: use `swarmd deploy supervisord.conf`.")
-    own, settings = dict(os.environ), EndpointSettings.decode(os.environ[VARIABLE])
+    own, settings = dict(os.environ), EndpointSettings.decode(os.environ[ENDPOINT_VARIABLE])
     passwords = [own.get(PASSWORD_VARIABLE.format(n), "") for n in range(len(settings.servers))]
     variables = settings.variables | {
         name: passwords[index] for name, index in settings.password_variables.items()
