@@ -6,10 +6,8 @@ order and share one cluster.
 
 import contextlib
 import json
-import os
 import re
 import shutil
-import subprocess
 
 import pytest
 
@@ -20,16 +18,17 @@ from tests.packages.procedures import (
     LIST_NODES,
     MAINTENANCE,
     PACKAGE,
+    ROLLS,
     UPGRADE_NODE,
     UPGRADING,
     create_backups,
     reboot_node,
 )
 from tests.support.doc_page import code_blocks
-from tests.support.releases import check_out
+from tests.support.releases import build_release
 
 pytestmark = [pytest.mark.usefixtures("stop_after_a_failure"), pytest.mark.timeout(1800)]
-OLD_VERSION, OLD_COMMIT = "0.4.0", "0b20e5c0"
+OLD_VERSION = "0.4.0"
 OLD_PACKAGE, NEW_PACKAGE = "/srv/old/swarmd_*.deb", "/srv/dist/swarmd_*.deb"
 SHOP_PORT = 8000
 ROLE_PROBES = {
@@ -50,10 +49,7 @@ def layered():
 
 @pytest.fixture(scope="module")
 def old_source(tmp_path_factory):
-    """The source of the old version, with its package in dist/."""
-    source = check_out(OLD_COMMIT, tmp_path_factory.mktemp("old") / "source", parts=["."])
-    subprocess.run([source / "deploy/build"], env=os.environ | {"DIST": ""}, check=True)
-    return source
+    return build_release(OLD_VERSION, tmp_path_factory.mktemp("old"))
 
 
 @pytest.fixture(scope="module")
@@ -173,7 +169,7 @@ def test_upgrade_restarts_no_task(cloud, servers, node1):
 
 
 def test_rollback_restarts_no_task(cloud, servers):
-    install, switch_back = UPGRADING.blocks("Roll back")
+    install, switch_back = ROLLS.blocks("Roll back by hand")
     switch_version(cloud, servers, install.replace(PACKAGE, OLD_PACKAGE), OLD_VERSION)
     switch_version(cloud, servers, f"cd /usr/lib/swarmd; {switch_back}", __version__)
 

@@ -1,5 +1,6 @@
 """Install several swarmd releases and switch between them by symlink, as `deploy/install` does."""
 
+import os
 import shutil
 import subprocess
 import sysconfig
@@ -10,6 +11,7 @@ from typing import Final
 
 import pytest
 
+from tests.support.build_cache import build_once
 from tests.support.cluster import RealNode
 from tests.support.paths import ROOT
 
@@ -36,6 +38,16 @@ def check_out(commit: str, directory: Path, parts: Sequence[str] = _SOURCE) -> P
     directory.mkdir()
     subprocess.run(["tar", "x"], cwd=directory, input=archive.stdout, check=True)
     return directory
+
+
+def build_release(version: str, directory: Path) -> Path:
+    """Return a release's source, with its package in dist/."""
+
+    def build(source: Path) -> None:
+        check_out(RELEASES[version], source, parts=["."])
+        subprocess.run([source / "deploy/build"], env=os.environ | {"DIST": ""}, check=True)
+
+    return build_once(f"release-{version}", build, directory)
 
 
 def install_release(source: Path, directory: Path) -> Path:

@@ -15,8 +15,9 @@ SUITES = {
     "getting-started/tutorial.md": ["tutorial"],
     "migration/from-supervisord.md": ["programs", "supervisor_package"],
     "operations/backup.md": ["procedures", "upgrade"],
-    "operations/maintenance.md": ["procedures", "upgrade"],
-    "operations/upgrading.md": ["procedures", "upgrade"],
+    "operations/maintenance.md": ["rolls/reboots", "upgrade"],
+    "operations/upgrading.md": ["rolls/upgrades", "upgrade"],
+    "reference/rolls.md": ["procedures", "upgrade"],
 }
 
 

@@ -1,0 +1,111 @@
+"""A workstation with SSH access to the servers, and a client behind a load balancer."""
+
+import contextlib
+from concurrent.futures import ThreadPoolExecutor, wait
+
+from tests.packages.examples.steps import WEB_APP
+from tests.packages.manual import ADDRESSES, CURL
+from tests.packages.ssh_access import INSTALL_SSH, allow_login
+
+NEW_PACKAGE = "/srv/dist/swarmd_*.deb"
+ROLL = "swarmctl node roll"
+_BALANCER = """#!/bin/sh
+echo "$1 $NODE_NAME" >>/run/balancer.log
+case $1 in
+  add) touch /run/backends/$2;;
+  remove) flock /run/request rm -f /run/backends/$2;;
+esac
+"""
+
+
+def create_servers(cloud, user):
+    """Return three servers with the example's programs. The client logs in as `user`."""
+    install, _, _ = WEB_APP["Prepare the server"]
+    template = cloud.add_server("template", "10.0.0.9")
+    template.check(f"{INSTALL_SSH}\n{install}")
+    cloud.power_off(template)
+    servers = [cloud.add_server(f"node{n}", ADDRESSES[n - 1], template.tree) for n in (1, 2, 3)]
+    for server, address in zip(servers, ADDRESSES, strict=True):
+        allow_login(cloud.client, server, address, user)
+    (cloud.client.tree / "balancer").write_text(_BALANCER)
+    cloud.client.check(f"""
+        chmod +x /balancer
+        apt-get install -y {NEW_PACKAGE}
+        swarmctl context create prod --host ssh://{user}@{ADDRESSES[0]}
+        swarmctl context use prod
+    """)
+    return servers
+
+
+def deploy_shop(cloud, server):
+    """Deploy the installed release's example, with a static file that needs no database."""
+    _, settings, create_secrets = WEB_APP["Prepare the server"]
+    deploy, order = WEB_APP["Deploy"]
+    (server.tree / "root/restic.env").write_text(settings)
+    server.check(f"""
+        cd /usr/share/doc/swarmd/docs/examples/web-app/app
+        mkdir static
+        echo open >static/hours
+    """)
+    assert '"orders":["book"]' in server.check(create_secrets + deploy + order)
+    (cloud.client.tree / "ca.crt").write_text((server.tree / "root/ca.crt").read_text())
+
+
+def request(address, path="/"):
+    url = f"https://shop.localhost{path}"
+    return f"{CURL} --cacert /ca.crt --resolve shop.localhost:443:{address} {url}"
+
+
+@contextlib.contextmanager
+def no_failed_requests(cloud, path, expected):
+    """Send requests to each server that the client's `./balancer` has not removed."""
+    for address in ADDRESSES:
+        cloud.client.wait(request(address, path), 60)
+    cloud.client.check(f"""
+        mkdir -p /run/backends
+        cd /run/backends
+        touch {" ".join(ADDRESSES)} /run/sending
+        (while [ -e /run/sending ]; do
+          for address in *; do
+            (flock 9; [ ! -e $address ] || {request("$address", path)} ||
+              echo "$address failed at $(date +%T)") 9>/run/request
+          done
+          sleep 0.1
+        done; echo end) &>/run/responses &
+    """)
+    try:
+        yield
+    finally:
+        cloud.client.check("rm /run/sending")
+    cloud.client.wait("grep -x end /run/responses")
+    *responses, _ = cloud.client.check("cat /run/responses").splitlines()
+    print(f"{len(responses)} requests")  # noqa: T201 - shown with -s
+    assert responses
+    assert [line for line in responses if expected not in line] == []
+
+
+def run_with_reboots(cloud, servers, command):
+    """Run a command on the client. Return its output, and the servers that have rebooted."""
+    rebooted = []
+    with ThreadPoolExecutor() as pool:
+        # A server exits with the thread that has started it, so the command gets the other thread.
+        output = pool.submit(cloud.client.check, command)
+        while not wait([output], timeout=0.2).done:
+            for server in servers:
+                if server.has_halted():
+                    cloud.finish_reboot(server)
+                    rebooted.append(server.tree.name)
+    return output.result(), rebooted
+
+
+def start_roll(cloud, command):
+    """Start a roll in the background, and return the command that kills it."""
+    pid = cloud.client.check(f"{command.strip()} &>/run/roll.log & echo $!")
+    return f"kill -9 {pid}"
+
+
+def refusal(system, command):
+    status, output = system.run(command)
+    print(output)
+    assert status == 1, output
+    return output

@@ -1,0 +1,127 @@
+"""Upgrade and downgrade a 0.5.0 cluster with data, a domain and a role, as a user with sudo."""
+
+import contextlib
+import re
+import shutil
+
+import pytest
+
+from swarmd import __version__
+from tests.packages.manual import ADDRESSES, HAS_THREE_MANAGERS, POSTPONE_JOBS
+from tests.packages.procedures import PACKAGE, UPGRADING
+from tests.packages.rolls.steps import (
+    NEW_PACKAGE,
+    ROLL,
+    create_servers,
+    deploy_shop,
+    no_failed_requests,
+    refusal,
+    start_roll,
+)
+from tests.packages.ssh_access import allow_login
+from tests.support.releases import build_release
+
+pytestmark = [pytest.mark.usefixtures("stop_after_a_failure"), pytest.mark.timeout(1800)]
+OLD_VERSION, OLD_PACKAGE = "0.5.0", "/srv/old/swarmd_*.deb"
+(SWITCH,) = UPGRADING.blocks("Upgrade a cluster")
+VERSIONS = "swarmctl node ls --format '{{.EngineVersion}}'"
+
+
+@pytest.fixture(scope="module")
+def servers(cloud, tmp_path_factory):
+    source = build_release(OLD_VERSION, tmp_path_factory.mktemp("old"))
+    node1, *others = servers = create_servers(cloud, "admin")
+    for server in servers:
+        shutil.copytree(source / "dist", server.tree / "srv/old")
+        server.check(f"""
+            apt install {OLD_PACKAGE} etcd-server
+            systemctl disable --now etcd
+            usermod -aG swarmd admin
+            useradd --create-home ci
+        """)
+    node1.check(f"{POSTPONE_JOBS}; swarmd start")
+    deploy_shop(cloud, node1)
+    token = node1.check("swarmctl cluster join-token -q manager")
+    for server in others:
+        server.check(f"swarmd start --join-addr {ADDRESSES[0]}:4242 --join-token {token}")
+    node1.wait(HAS_THREE_MANAGERS)
+    node1.check("""
+        swarmctl service scale shop_web=4
+        swarmctl role grant operator --user ci --stack shop
+    """)
+    return servers
+
+
+@contextlib.contextmanager
+def unnoticed(cloud, servers):
+    """Check that no task restarts, no request fails and the role keeps its rights."""
+
+    def tasks():
+        ids = servers[0].check("swarmctl stack ps -q --no-trunc -f desired-state=running shop")
+        processes = "pgrep gunicorn; pgrep -ox postgres || true"
+        return sorted(ids.split()), [server.check(processes) for server in servers]
+
+    before = tasks()
+    with no_failed_requests(cloud, "/", "book"):
+        yield
+    assert tasks() == before
+    servers[1].check("sudo -iu ci swarmctl service logs --tail 1 shop_web")
+    assert "permission denied" in refusal(servers[1], "sudo -iu ci swarmctl node pause node1")
+
+
+def test_old_managers_are_not_rebooted(cloud):
+    assert "--reboot needs swarmd 0.6.0 on node1" in refusal(cloud.client, f"{ROLL} --reboot")
+
+
+def test_upgrade_restarts_no_task(cloud, servers):
+    with unnoticed(cloud, servers):
+        output = cloud.client.check(SWITCH.replace(PACKAGE, NEW_PACKAGE))
+        print(output)
+    assert output.count(f"{OLD_VERSION} to {__version__}, admin@") == 3
+    assert cloud.client.check(VERSIONS).split() == [__version__] * 3
+
+
+def test_command_outlives_its_client_and_runs_once(cloud, servers):
+    command = f"{ROLL} -- 'echo began; until [ -e /go ]; do sleep 1; done; echo ran | tee -a /runs'"
+    kill = start_roll(cloud, command)
+    cloud.client.wait("grep '| began' /run/roll.log", 60)
+    assert "another roll is running" in refusal(cloud.client, command)
+    cloud.client.check(kill)
+    for server in servers:
+        server.check("touch /go")
+
+    output = cloud.client.check(command)
+    print(output)
+    assert output.count("| ran") == 2
+    assert [server.check("cat /runs") for server in servers] == ["ran"] * 3
+
+
+def test_broken_service_stops_the_roll_and_its_rerun(cloud, servers):
+    cloud.client.check("""
+        swarmctl service create --name agent --mode global host \
+          sh -c 'until [ -e /broken ]; do sleep 0.2; done; exit 3'
+    """)
+    command = f"{ROLL} --timeout 8 -- touch /broken"
+    for _ in range(2):
+        assert re.search(r"stopped at node\d: .*\n  agent is", refusal(cloud.client, command))
+    assert sum((server.tree / "broken").exists() for server in servers) == 1
+    cloud.client.check("swarmctl service rm agent")
+
+
+def test_downgrade_on_a_manager_names_the_new_settings_first(cloud, servers):
+    node1, downgrade = servers[0], SWITCH.replace(PACKAGE, OLD_PACKAGE)
+    assert "cannot log in to node" in refusal(node1, downgrade)
+    for server, address in zip(servers[1:], ADDRESSES[1:], strict=True):
+        allow_login(node1, server, address, "admin")
+        label = f"swarmd.ssh=ssh://admin@{address}"
+        node1.check(f"swarmctl node update --label-add {label} {server.tree.name}")
+    node1.check(
+        "swarmctl service create --name notes --data-directory --data-name notes host sleep 1d"
+    )
+    assert "0.5.0: service notes uses data_name" in refusal(node1, downgrade)
+    assert all(__version__ in server.check("swarmd --version") for server in servers)
+
+    node1.check("swarmctl service stop notes")
+    with unnoticed(cloud, servers):
+        print(node1.check(downgrade))
+    assert node1.check(VERSIONS).split() == [OLD_VERSION] * 3
