@@ -13,6 +13,7 @@ NOT_ADVICE = ("swarmctl dial-stdio", "swarmctl version", "swarmd chaos", "swarmd
 RUN_ELSEWHERE = {
     "swarmctl cluster join-token -q": "interop/migration/test_guide.py",
     "swarmctl cluster update --autolock": "integration/security/test_autolock.py",
+    "swarmctl cluster update --no-autolock": "packages/rolls/reboots.py",
     "swarmctl exec": "integration/services/test_exec.py",
     "swarmctl network create --ingress": "integration/docker_docs/test_service_update.py",
     "swarmctl network move": "interop/migration/test_guide.py",

@@ -26,7 +26,7 @@ AVAILABILITY = "swarmctl node ls --format '{{.Availability}}{{.Problems}}'"
 
 @pytest.fixture(scope="module")
 def servers(cloud):
-    servers = create_servers(cloud, "root")
+    servers = create_servers(cloud, cloud.add_server("template", "10.0.0.9"), "root")
     servers[0].check(f"""
         apt install {NEW_PACKAGE}
         {POSTPONE_JOBS}
@@ -57,7 +57,8 @@ def test_only_server_reboots_after_a_confirmation(cloud, servers):
 def test_two_commands_make_three_managers(cloud, servers):
     # This replica has local data, but no pin.
     cloud.client.check("""
-        swarmctl service create --name files --sandbox --user shop --writable-path /var/mail host sleep 1d
+        swarmctl service create --name files --sandbox --user shop --writable-path /var/mail \
+          host sleep 1d
     """)
     for address in ADDRESSES[1:]:
         add = f"swarmctl node add ssh://root@{address} --manager --package {NEW_PACKAGE}"

@@ -18,10 +18,9 @@ esac
 """
 
 
-def create_servers(cloud, user):
-    """Return three servers with the example's programs. The client logs in as `user`."""
+def create_servers(cloud, template, user):
+    """Return three copies of a server, with the example's programs. The client is `user` there."""
     install, _, _ = WEB_APP["Prepare the server"]
-    template = cloud.add_server("template", "10.0.0.9")
     template.check(f"{INSTALL_SSH}\n{install}")
     cloud.power_off(template)
     servers = [cloud.add_server(f"node{n}", ADDRESSES[n - 1], template.tree) for n in (1, 2, 3)]
@@ -42,7 +41,7 @@ def deploy_shop(cloud, server):
     _, settings, create_secrets = WEB_APP["Prepare the server"]
     deploy, order = WEB_APP["Deploy"]
     (server.tree / "root/restic.env").write_text(settings)
-    server.check(f"""
+    server.check("""
         cd /usr/share/doc/swarmd/docs/examples/web-app/app
         mkdir static
         echo open >static/hours

@@ -30,15 +30,15 @@ VERSIONS = "swarmctl node ls --format '{{.EngineVersion}}'"
 @pytest.fixture(scope="module")
 def servers(cloud, tmp_path_factory):
     source = build_release(OLD_VERSION, tmp_path_factory.mktemp("old"))
-    node1, *others = servers = create_servers(cloud, "admin")
-    for server in servers:
-        shutil.copytree(source / "dist", server.tree / "srv/old")
-        server.check(f"""
-            apt install {OLD_PACKAGE} etcd-server
-            systemctl disable --now etcd
-            usermod -aG swarmd admin
-            useradd --create-home ci
-        """)
+    template = cloud.add_server("template", "10.0.0.9")
+    shutil.copytree(source / "dist", template.tree / "srv/old")
+    template.check(f"""
+        apt update
+        apt install {OLD_PACKAGE} etcd-server
+        systemctl disable --now etcd
+        useradd --create-home ci
+    """)
+    node1, *others = servers = create_servers(cloud, template, "admin")
     node1.check(f"{POSTPONE_JOBS}; swarmd start")
     deploy_shop(cloud, node1)
     token = node1.check("swarmctl cluster join-token -q manager")
@@ -47,6 +47,7 @@ def servers(cloud, tmp_path_factory):
     node1.wait(HAS_THREE_MANAGERS)
     node1.check("""
         swarmctl service scale shop_web=4
+        swarmctl role grant admin --user admin
         swarmctl role grant operator --user ci --stack shop
     """)
     return servers

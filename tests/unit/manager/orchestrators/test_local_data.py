@@ -5,11 +5,11 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import tasks
+from swarmd.api import nodes, tasks
 from swarmd.api.conditions import NodeCondition
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.explain_pb2 import ExplainServiceRequest
-from swarmd.api.protos.maintenance_pb2 import PlanRequest, RebalanceRequest
+from swarmd.api.protos.maintenance_pb2 import PlanRequest, RebalanceRequest, TaskChange
 from swarmd.api.scheduling import node_problems
 from swarmd.store import by
 from tests.unit.manager.orchestrators.cluster import State
@@ -140,6 +140,33 @@ async def test_plan_names_the_data_and_rebalance_spares_it(cluster):
         assert "local data" in (await server.Rebalance(request, None)).skipped["db"]
     await cluster.advance(2)
     assert ["a", "a"] == cluster.locations(db)
+
+
+async def lose_power(cluster, db):
+    await cluster.set_node("a", state="DOWN")
+
+
+@pytest.mark.parametrize("outage", [shut_down, lose_power])
+@pytest.mark.parametrize(
+    ("end", "location"), [({"state": "READY"}, "a"), ({"availability": "DRAIN"}, "b")]
+)
+async def test_replica_waits_through_any_reboot_by_a_roll(cluster, outage, end, location):
+    db, mark = await deploy(cluster), {nodes.REBOOTING: "active"}
+    await cluster.change(cluster.node("a"), lambda a: a.spec.annotations.labels.update(mark))
+    await outage(cluster, db)
+    await cluster.advance(2 * WAIT_SECONDS)
+    assert [] == cluster.locations(db)
+    await cluster.set_node("a", **end)
+    await cluster.advance(60)
+    assert [location] == cluster.locations(db)
+
+
+@pytest.mark.parametrize(("mount", "action"), [(VOLUME, "UNAVAILABLE"), (NFS, "MOVE")])
+async def test_plan_of_a_reboot_keeps_local_data(cluster, mount, action):
+    await deploy(cluster, mount)
+    server = MaintenanceApi(cluster.store, cluster.clock, Random("plan"))
+    response = await server.Plan(PlanRequest(drained_node_ids=["a"], keeps_data=True), None)
+    assert action == TaskChange.Action.Name(response.changes[0].action)
 
 
 async def scale(cluster, db, replicas):

@@ -1,0 +1,72 @@
+"""What `swarmctl node roll` stores in a real manager: its lock, and the mark of a reboot."""
+
+import pytest
+
+from swarmd.concurrency import background
+from swarmd.ctl.client.connection import connect
+from swarmd.ctl.client.resolve import local_node_id
+from swarmd.ctl.servers.roll import draining
+from swarmd.ctl.servers.roll.position import Lock, LockLostError, Position, Stored, require_unlocked
+from swarmd.ctl.settings import Settings
+from swarmd.errors import FailedPreconditionError
+from tests.support.cluster import RealNode
+
+
+@pytest.fixture(scope="module")
+def node():
+    with RealNode() as node:
+        node.start()
+        yield node
+
+
+@pytest.fixture
+async def control(node):
+    async with connect(Settings(str(node.socket))) as control:
+        yield control
+
+
+async def test_lock_has_one_holder_at_a_time(control):
+    first, rival = (Lock(control, Position("job", finished=["a"]), None) for _ in range(2))
+    await first.save()
+    with pytest.raises(LockLostError):
+        await rival.save()
+    async with background(first.defend()):
+        with pytest.raises(FailedPreconditionError, match="another roll is running"):
+            await require_unlocked(control, await Stored.read(control), 60)
+
+    stored = await Stored.read(control)
+    await require_unlocked(control, stored, 0)
+    second = Lock(control, Position("job", finished=stored.position.finished), stored)
+    await second.save()
+    with pytest.raises(LockLostError):
+        await first.save()
+    await first.delete()
+    assert (await Stored.read(control)).position.finished == ["a"]
+    await second.delete()
+    assert await Stored.read(control) is None
+
+
+@pytest.mark.parametrize(
+    ("earlier", "expected"),
+    [
+        ("active", "Pause Pause Active Active Active"),
+        ("pause", "Pause Pause Active Pause Pause"),
+        ("drain", "Drain Drain Drain Drain Drain"),
+    ],
+)
+async def test_repeated_steps_restore_the_availability(node, control, earlier, expected):
+    node.ctl_process("node", "update", "--availability", earlier, "self")
+    seen = []
+    for step in (*[draining.pause] * 2, draining.unpause, *[draining.restore] * 2):
+        await step(control, await local_node_id(control))
+        seen.append(
+            node.ctl_process("node", "ls", "--format", "{{.Availability}} {{.Problems}}").stdout
+        )
+    assert [line.split()[0] for line in seen] == expected.split()
+    assert ["rebooting" in line for line in seen] == [True, True, True, False, False]
+
+
+@pytest.mark.parametrize("command", ["", "false && reboot", "exit; sudo /bin/systemctl reboot"])
+def test_missing_or_rebooting_command_is_a_usage_error(node, command):
+    result = node.ctl("node", "roll", "--dry-run", "--", command)
+    assert (result.returncode, "--reboot" in result.stderr) == (2, True)

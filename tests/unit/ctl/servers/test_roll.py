@@ -1,0 +1,101 @@
+"""The decisions of `swarmctl node roll`. tests/packages/rolls runs it on servers."""
+
+import pytest
+
+from swarmd import api
+from swarmd.api.conditions import NodeCondition
+from swarmd.api.protos.states_pb2 import ServiceState
+from swarmd.api.scheduling import node_problems
+from swarmd.api.settings import kinds
+from swarmd.ctl.servers.packages import Package
+from swarmd.ctl.servers.roll import checks, health, plan
+from swarmd.ctl.servers.roll.job import Job
+from swarmd.ctl.servers.roll.position import RESUME_SECONDS, Position, Stored
+
+
+def worker(name, state="READY", **fields):
+    node = api.Node(id=name, description={"hostname": name}, status={"state": state}, **fields)
+    kinds.describe(node.description)
+    return node
+
+
+def manager(name, reachability="REACHABLE", **status):
+    return worker(name, role="MANAGER", manager_status={"reachability": reachability, **status})
+
+
+@pytest.mark.parametrize(
+    ("position", "order"), [({}, "cdba"), ({"finished": ["c"]}, "dba"), ({"node_id": "a"}, "acdb")]
+)
+def test_leader_is_last_unless_its_turn_was_interrupted(position, order):
+    retired = worker("e", "DOWN", spec={"availability": "DRAIN"})
+    engine = api.Node(id="f", description={"engine": {"engine_version": "28.0.1"}})
+    members = [manager("a", leader=True), worker("b"), manager("d"), manager("c"), retired, engine]
+    assert "".join(node.id for node in plan.remaining(members, Position("", **position))) == order
+
+
+def test_nodes_that_hold_a_roll():
+    stopping, full, known = worker("stopping"), worker("full"), worker("known")
+    stopping.status.message = NodeCondition.SHUTTING_DOWN.text()
+    for node in (full, known):
+        node_problems.describe(node.description, {node_problems.ProblemKind.CONTAINERS: "gone"})
+    holding = [stopping, full, worker("down", "DOWN"), manager("cut", "UNREACHABLE")]
+    members = [*holding, known, manager("ok")]
+    assert [node for node in members if any(health.unready_nodes([node], ["known"]))] == holding
+
+
+def web(state, running, desired=3, **fields):
+    return {"service_id": "w", "state": state, "running": running, "desired": desired, **fields}
+
+
+LOOPING = [{"is_serving": True, "has_problem": True}]
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "holds"),
+    [
+        (web("running", 3), web("starting", 2), True),
+        (web("running", 3), web("failing", 3, replicas=LOOPING), True),
+        (web("running", 3), web("running", 1, 1), False),
+        (web("running", 3), web("stopped", 0, 0), False),
+        (web("updating", 4), web("updating", 3), False),
+        (web("pending", 2), web("pending", 2), False),
+        (web("pending", 2), web("pending", 1), True),
+        (web("failing", 1, replicas=LOOPING), web("failing", 0), False),
+    ],
+)
+def test_roll_waits_only_for_replicas_that_worked(before, after, holds):
+    before, after = ServiceState(**before), ServiceState(**after)
+    assert any(health.worsened_services([after], health.count_working([before]))) == holds
+
+
+@pytest.mark.parametrize(("count", "is_lost"), [(1, True), (2, True), (3, False), (4, False)])
+def test_quorum_needs_three_managers(count, is_lost):
+    assert bool(checks.describe_quorum_loss([manager("a")] * count + [worker("b")] * 3)) == is_lost
+
+
+@pytest.mark.parametrize(
+    ("command", "version", "restarts"),
+    [
+        ("apt-get -y upgrade", "", False),
+        ("swarmd doctor", "", False),
+        ("apt-get -y install etcd-server && swarmd restart", "", True),
+        ("apt install --allow-downgrades ./swarmd_0.5.0_amd64.deb", "0.5.0", True),
+        ("apt install swarmd=0.4.0", "0.4.0", True),
+        ("/srv/swarmd-0.10.1/install", "0.10.1", True),
+    ],
+)
+def test_command_reveals_a_restart(command, version, restarts):
+    assert (Job(command).version, Job(command).restarts_swarmd) == (version, restarts)
+
+
+def test_versions_compare_as_numbers():
+    versions = ["", "0.9.0", "0.10.0", "0.10.0+git1", "1.0.0"]
+    assert [version for version in versions if checks.is_older(version, "0.10.0")] == ["0.9.0"]
+
+
+def test_only_a_recent_roll_of_the_same_job_resumes():
+    stored = Stored(api.Resource(meta={"updated_at": {"seconds": 5}}), Position(Job("a").digest))
+    assert stored.resumes(Job("a", before="fixed", timeout_seconds=1).digest, RESUME_SECONDS)
+    assert not stored.resumes(Job("a").digest, RESUME_SECONDS + 5)
+    for job in (Job("b"), Job("a", reboot=True), Job("a", Package("0.6.0", b"new"))):
+        assert not stored.resumes(job.digest, 6)
