@@ -63,6 +63,8 @@ class Shell:
                 process.stdin.close()
                 output = await _read_output(process.stdout, on_line)
                 status = await process.wait()
+                with contextlib.suppress(ConnectionError):  # asyncio would log unread input
+                    await process.stdin.wait_closed()
             finally:
                 if process.returncode is None:
                     with contextlib.suppress(ProcessLookupError, PermissionError):

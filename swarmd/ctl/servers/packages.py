@@ -58,7 +58,7 @@ class Package:
             raise InvalidArgumentError(f"cannot read package {path}: {error.strerror}") from error
         try:
             if content.startswith(_AR_MAGIC):
-                _, control, *_ = _ar_members(content)
+                _, control, _data, *_ = _ar_members(content)
                 pattern = r"(?s)\APackage: swarmd$.*?^Version: (\S+)$"
                 return cls(_search(control, r"(\./)?control", pattern), content)
             archive = gzip.decompress(content)  # also detects an incomplete file
@@ -93,7 +93,7 @@ async def stage(shell: Shell, package: Package) -> str:
 
 def uninterrupted(script: str) -> str:
     """Delay a script's output until its end, so that a lost connection cannot interrupt dpkg."""
-    run = f"sh -ec {shlex.quote(script)} 2>&1 </dev/null"
+    run = f"sh -ec {shlex.quote(script)} 2>&1"
     return f'(status=0; output=$({run}) || status=$?; printf "%s\\n" "$output"; exit $status)'
 
 
