@@ -150,6 +150,14 @@ def split_host_port(address: str) -> tuple[str, str]:
     return host.strip("[]"), port
 
 
+def is_loopback(host: str) -> bool:
+    """Return whether the host is a loopback address or `localhost`, without resolving names."""
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
 def unmap_ipv4(host: str) -> str:
     """Convert an IPv4-mapped address (::ffff:10.0.0.1), which not every host can dial, to IPv4."""
     return host.removeprefix("::ffff:") if "." in host else host

@@ -33,7 +33,7 @@ PREPARE, RESTIC_ENV, CREATE_SECRETS = blocks("Prepare the server", EXAMPLE)
 FIRST_DEPLOYMENT, FIRST_ORDER = blocks("Deploy\n", EXAMPLE)
 DEPLOY = FIRST_DEPLOYMENT.partition("\n")[2]
 *INSTALL, ENABLE, START = blocks("Install on a server", README)[0].splitlines()
-INSTALL_ETCD, PROMOTE = blocks("9.")
+NODES = (ROOT / "docs/operations/nodes.md").read_text()
 MIGRATION = "pgrep -f 'alembi[c] upgrade'"
 
 
@@ -46,7 +46,7 @@ def layered():
 def installed(cloud):
     """The files of a server that has all packages, but has never started a node."""
     server = cloud.add_server("template", "10.0.0.9")
-    etcd = INSTALL_ETCD.splitlines()[0]
+    etcd = "apt install etcd-server && systemctl disable --now etcd"
     server.check("\n".join(["cd /srv/dist", *INSTALL, POSTPONE_JOBS, etcd, PREPARE]))
     cloud.power_off(server)
     return server.tree
@@ -61,12 +61,12 @@ def add_servers(cloud, installed):
 
 
 def add_managers(first, *others):
-    save_token, join, _ = blocks("5.")
+    save_token, join = blocks("Join without SSH", NODES)
     first.check(save_token)
     for server in others:
         shutil.copy(first.tree / "token", server.tree)
         server.check(join)
-    first.check(PROMOTE)
+    first.check("swarmctl node promote node2 node3")
     for server in (first, *others):
         server.wait(HAS_THREE_MANAGERS)
 

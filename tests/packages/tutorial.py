@@ -20,6 +20,7 @@ from tests.packages.manual import (
     placement,
 )
 from tests.packages.procedures import PACKAGE, UPGRADE_NODE, create_backups, reboot_node
+from tests.packages.ssh_access import INSTALL_SSH, allow_login
 from tests.support import acme
 
 pytestmark = pytest.mark.usefixtures("stop_after_a_failure")
@@ -47,11 +48,10 @@ def servers(cloud):
     (commands,) = blocks("Install on a server", README)
     *install, enable, start = commands.splitlines()
     (prerequisites,) = blocks("# Tutorial")
-    first.check("\n".join(["cd /srv/dist", *install, prerequisites]))
+    first.check("\n".join(["cd /srv/dist", *install, prerequisites, INSTALL_SSH]))
     second, third = (cloud.add_server(f"node{n}", ADDRESSES[n - 1], first.tree) for n in (2, 3))
-    for server in (first, second):
+    for server in (first, second):  # step 5 covers hosts with and without a cluster
         server.check(f"{enable}\n{start}")
-    third.check(enable)  # step 5 covers hosts with and without a cluster
     return first, second, third
 
 
@@ -84,13 +84,12 @@ def test_step_4_recovers_from_a_bad_update(node1):
 
 
 def test_step_5_adds_two_nodes(cloud, servers):
-    node1, node2, node3 = servers
-    save_token, join, scale = blocks("5.")
-    node1.check(save_token)
-    for server in (node2, node3):
-        shutil.copy(node1.tree / "token", server.tree)
-    node2.check(join.replace("swarmd start", re.search(r"`(swarmd join.*?)`", TUTORIAL)[1]))
-    node3.check(join)
+    node1, node2, _ = servers
+    add, scale = blocks("5.")
+    for server, address in zip(servers[1:], ADDRESSES[1:], strict=True):
+        allow_login(node1, server, address)
+    node2.check(re.search(r"`(swarmd leave.*?)`", TUTORIAL)[1])
+    node1.check(f"cd /srv/dist; {add}")
     assert "200 OK" in node1.check(scale)
     assert placement(node1, "web") == ["node1", "node2", "node3"]
     assert all("Directory listing" in response for response in fetch(cloud, 8080))
@@ -205,9 +204,8 @@ def test_containers_are_isolated_by_network(servers, node1):
 
 
 def test_step_9_adds_two_managers(servers, node1):
-    install, promote = blocks("9.")
-    for server in servers:
-        server.check(install)
+    (promote,) = blocks("9.")
+    servers[2].check("docker tag example busybox")  # the image of the connectivity check
     node1.check(promote)
     for server in servers:
         server.wait(HAS_THREE_MANAGERS)

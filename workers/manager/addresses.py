@@ -8,7 +8,6 @@ Loopback addresses are only valid between managers on the same host.
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
-from ipaddress import ip_address
 from typing import Final
 
 from swarmd.clock import Clock
@@ -18,6 +17,7 @@ from swarmd.logs import fields, get_logger
 from swarmd.rpc.sockets import (
     WILDCARD_HOSTS,
     default_route_host,
+    is_loopback,
     join_host_port,
     source_host,
     split_host_port,
@@ -63,14 +63,6 @@ def choose_host(current: str, sources: Iterable[str], default: str) -> str:
     if candidates:
         return current if current in candidates else max(candidates, key=candidates.count)
     return default or ("" if is_loopback(current) else current)
-
-
-def is_loopback(host: str) -> bool:
-    """Return whether the host is a loopback address or `localhost`, without resolving names."""
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 def is_peer_address(address: str, own: str) -> bool:

@@ -1,6 +1,5 @@
 """The `swarmctl cluster` commands."""
 
-import ipaddress
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -27,6 +26,7 @@ from swarmd.ctl.output.render import quiet_option, show_details
 from swarmd.ctl.values import PairStrings, flatten, parse_duration, parse_options, parse_pairs
 from swarmd.errors import FailedPreconditionError, PermissionDeniedError, UnimplementedError
 from swarmd.rpc.lists import get_status_name
+from swarmd.rpc.sockets import is_loopback, split_host_port
 from swarmd.rpc.updates import update_object
 from swarmd.security import unlock_key as keys
 
@@ -283,7 +283,7 @@ def join_instructions(role: str, token: str, nodes: Iterable[api.Node]) -> str:
     if role == "worker":
         lines += ["", "To add a Docker Engine instead, run:", ""]
         lines += [f"    docker swarm join --token {token} {address}"]
-    if _is_loopback(address):
+    if is_loopback(split_host_port(address)[0]):
         lines += ["", f"{address} is only reachable from this host. To add other hosts, restart"]
         lines += ["this node with --listen-remote-api 0.0.0.0:4242."]
     return "\n".join(lines)
@@ -294,13 +294,6 @@ def _manager_address(nodes: Iterable[api.Node]) -> str:
     managers = [node.manager_status for node in nodes if node.manager_status.addr]
     managers.sort(key=lambda manager: not manager.leader)
     return managers[0].addr if managers else "MANAGER:4242"
-
-
-def _is_loopback(address: str) -> bool:
-    try:
-        return ipaddress.ip_address(address.rpartition(":")[0].strip("[]")).is_loopback
-    except ValueError:
-        return address.startswith("localhost:")
 
 
 async def get_settings(control: Control) -> dict[str, str]:

@@ -12,10 +12,9 @@ from swarmd.api import networks, task_labels, tasks
 from swarmd.api.scheduling import pairs
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
-from swarmd.rpc.sockets import join_host_port, split_host_port
+from swarmd.rpc.sockets import is_loopback, join_host_port, split_host_port
 from swarmd.security.identity import Caller
 from swarmd.store import ReadTx, by
-from workers.manager.addresses import is_loopback
 
 _DOCKER_SOCKETS: Final = ("/var/run/docker.sock", "/run/docker.sock")
 _WEIGHT: Final = 10  # initial weight of a manager, which agents then adjust

@@ -34,6 +34,8 @@ from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
 from swarmd.ctl.output.table import printable
 
+_IMAGE: Final = "busybox"
+_TIMEOUT_SECONDS: Final = 60.0
 _PORT: Final = 4791
 _RETRY_SECONDS: Final = 0.5
 _REPORT_SECONDS: Final = 5.0
@@ -159,7 +161,7 @@ def describe_delay(probes: Iterable[api.Task], node: api.Node) -> str:
 @click.command(cls=SwarmCommand, examples="swarmctl node check --image busybox")
 @click.option(
     "--image",
-    default="busybox",
+    default=_IMAGE,
     show_default=True,
     help="Probe image, which must provide sh, nslookup, nc and httpd. Nodes without Docker"
     " Engine use python3 instead",
@@ -167,7 +169,7 @@ def describe_delay(probes: Iterable[api.Task], node: api.Node) -> str:
 @click.option(
     *("--timeout", "timeout_seconds"),
     type=Timeout(),
-    default=60.0,
+    default=_TIMEOUT_SECONDS,
     show_default=True,
     help="Maximum time to wait for connectivity, such as 90 (seconds) or 5m",
 )
@@ -179,6 +181,16 @@ async def check(control: Control, image: str, timeout_seconds: float) -> int:
     it ends, also after Ctrl+C, SIGTERM or SIGHUP.
     """
     ready = [node for node in await list_all(control, "node") if is_ready(node)]
+    return await check_connectivity(control, ready, image, timeout_seconds)
+
+
+async def check_connectivity(
+    control: Control,
+    ready: Sequence[api.Node],
+    image: str = _IMAGE,
+    timeout_seconds: float = _TIMEOUT_SECONDS,
+) -> int:
+    """Test these nodes, print the results, and return an exit status."""
     by_driver = {
         driver: nodes
         for driver in (OVERLAY, NODES)

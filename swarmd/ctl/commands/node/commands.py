@@ -69,6 +69,9 @@ _FILTERS: dict[str, Predicate] = {
 @click.group(
     cls=AliasedGroup,
     lazy_commands={
+        "add": LazyCommand(
+            "swarmd.ctl.commands.node.add", "Add a server to the cluster through SSH"
+        ),
         "check": LazyCommand(
             "swarmd.ctl.commands.node.check",
             "Test overlay network connectivity between nodes",

@@ -1,0 +1,212 @@
+"""Make a server a node of the cluster.
+
+Each step acts only on what is missing, so a rerun needs no stored position. A manager joins as a
+worker and is then promoted: the manager token is never sent, and a refusal leaves a usable worker.
+"""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+import click
+
+from swarmd import api
+from swarmd.api import nodes
+from swarmd.api.protos.proxy_pb2 import GetProxyRequest, GetProxyResponse
+from swarmd.ctl.client.connection import Control
+from swarmd.ctl.client.resolve import display_name, list_all, resolve
+from swarmd.ctl.connection_errors import is_disconnected
+from swarmd.ctl.output.render import wrap_text
+from swarmd.ctl.output.table import printable
+from swarmd.ctl.remote.hosts import Host, parse_hosts
+from swarmd.ctl.remote.shell import Shell
+from swarmd.ctl.servers import admission, setup
+from swarmd.ctl.servers.packages import Package
+from swarmd.errors import FailedPreconditionError, PermissionDeniedError, SwarmError
+from swarmd.rpc.lists import get_status_name
+from swarmd.rpc.updates import update_object
+
+_WAIT_SECONDS: Final = 90.0
+_POLL_SECONDS: Final = 0.5
+
+
+class Addition:
+    """One run of `swarmctl node add`."""
+
+    def __init__(self, control: Control, host: Host) -> None:
+        self.shell = Shell(host)
+        self.has_changed = False
+        self._control = control
+
+    async def run(self, package: Package | None, *, manager: bool) -> api.Node:
+        """Return the node once it is ready in its role, or raise SwarmError."""
+        (cluster,) = await list_all(self._control, "cluster")
+        if not (token := cluster.root_ca.join_tokens.worker):  # the manager has hidden it
+            raise PermissionDeniedError("permission denied: adding a node requires the admin role")
+        server = await setup.inspect(self.shell)
+        members = await list_all(self._control, "node")
+        if reason := admission.why_refused(server, cluster.id, members):
+            raise FailedPreconditionError(f"{self.shell.label} {reason}")
+        package = self._select_package(server, package, members)
+        address = ""
+        if not server.identity:
+            address = await setup.first_reachable(self.shell, admission.join_addresses(members))
+        own_id = server.identity and server.identity.node_id
+        managers = list(filter(nodes.is_manager, members))
+        if manager and own_id not in (node.id for node in managers):
+            if len(managers) == 1 and not nodes.forms_quorum(managers[0]):
+                await self._install(await self._find_shell(managers[0]), "etcd")
+            await self._install(self.shell, "etcd")
+        if package:
+            self._announce(f"Installing swarmd {package.version} on {self.shell.label}")
+            await setup.install_swarmd(self.shell, package)
+        if address:
+            self._announce(f"Joining the cluster at {address}")
+            await setup.join(self.shell, server, address, token)
+        node = await self._start(server)
+        if await self._proxy_error(node) is not None:
+            await self._install(self.shell, "nginx")
+        if manager:
+            node = await self._promote(node, managers)
+        await _wait(lambda: self._proxy_error(node))
+        return node
+
+    def _select_package(
+        self, server: setup.Server, package: Package | None, members: list[api.Node]
+    ) -> Package | None:
+        """Return the package if it has to be installed."""
+        if not (package or server.version):
+            raise FailedPreconditionError(
+                f"swarmd is not installed on {self.shell.label}: add --package with the .deb or"
+                " .tar.gz file"
+            )
+        version = package.version if package else server.version
+        if server.identity and server.version not in ("", version):
+            warn(f"{server.hostname} keeps swarmd {server.version}: this command upgrades no node")
+            return None
+        if others := admission.other_versions(version, members):
+            warn(
+                f"this is swarmd {version}, but a manager runs {others[0]}: only adjacent versions"
+                " work together, so upgrade the older nodes"
+            )
+        return package if version != server.version else None
+
+    async def _find_shell(self, manager: api.Node) -> Shell:
+        """Return a shell on the only manager, to which this command is connected."""
+        label = manager.spec.annotations.labels.get(nodes.SSH_ADDRESS)
+        problem = "none of its addresses leads to its host"
+        for host in (
+            *(self._control.settings.hosts or [None]),
+            *(parse_hosts([label]) if label else ()),
+        ):
+            try:
+                identity = (await setup.inspect(Shell(host))).identity
+            except SwarmError as error:
+                problem = str(error)
+                continue
+            if identity and identity.node_id == manager.id:
+                return Shell(host)
+        raise FailedPreconditionError(
+            f"install etcd on the manager {display_name(manager)}, because this command cannot:"
+            f" {problem}"
+        )
+
+    async def _install(self, shell: Shell, program: str) -> None:
+        if not await setup.has_program(shell, program):
+            self._announce(f"Installing {program} on {shell.label}")
+            await setup.install_program(shell, program)
+
+    async def _start(self, server: setup.Server) -> api.Node:
+        """Start and label the node of a server that has joined."""
+        if server.state == "stopped" or not (server.starts_at_boot and server.identity):
+            self._announce("Starting swarmd, now and at boot")
+            await setup.start(self.shell)
+            server = await setup.inspect(self.shell)
+        if server.state == "locked":
+            raise FailedPreconditionError(f"{server.hostname} is locked: run `swarmd unlock` there")
+        assert server.identity is not None
+        problem = "is not ready: run `swarmd doctor` there"
+        node = await self._wait_for(server.identity.node_id, nodes.is_ready, problem)
+        request = api.UpdateNodeRequest(spec=node.spec)
+        request.spec.annotations.labels[nodes.SSH_ADDRESS] = str(self.shell.host)
+        await self._update(node, request, f"Storing the SSH address of {display_name(node)}")
+        return node
+
+    async def _promote(self, node: api.Node, managers: list[api.Node]) -> api.Node:
+        if _is_reachable(node):
+            return node
+        problem = "needs etcd 3.4 or later, and no --store sqlite: run `swarmd doctor` there"
+        if len(managers) == 1:
+            await self._wait_for(managers[0].id, nodes.forms_quorum, problem)
+        node = await self._wait_for(node.id, nodes.forms_quorum, problem)
+        request = api.UpdateNodeRequest(spec=node.spec)
+        request.spec.desired_role = api.NodeRole.MANAGER
+        await self._update(node, request, f"Promoting {display_name(node)}")
+        problem = (
+            "has not joined the managers, and keeps trying: allow them to reach its TCP port 4242,"
+            f" see `swarmd logs` there, or run `swarmctl node demote {display_name(node)}`"
+        )
+        node = await self._wait_for(node.id, _is_reachable, problem)
+        await setup.start(self.shell)  # waits for its manager process
+        return node
+
+    async def _proxy_error(self, node: api.Node) -> str | None:
+        """Return why the node's proxy does not run, "" if it does, or None if it has none."""
+        try:
+            proxy: GetProxyResponse = await self._control.proxy.GetProxy(GetProxyRequest())
+        except Exception as error:
+            if get_status_name(error) == "UNIMPLEMENTED":
+                return None
+            raise
+        for state in proxy.nodes:
+            if state.hostname == node.description.hostname:
+                cause = state.error or ("" if state.version else "see `swarmd logs` there")
+                return cause and f"{state.hostname} has joined, but its proxy is down: {cause}"
+        return None
+
+    async def _update(self, node: api.Node, request: api.UpdateNodeRequest, step: str) -> None:
+        if request.spec != node.spec:
+            self._announce(step)
+            await update_object(self._control.call, node, request)
+
+    async def _wait_for(
+        self, node_id: str, condition: Callable[[api.Node], bool], problem: str
+    ) -> api.Node:
+        node = api.Node()
+
+        async def find_obstacle() -> str:
+            node.CopyFrom(await resolve(self._control, "node", node_id))
+            return "" if condition(node) else f"{display_name(node)} {problem}"
+
+        await _wait(find_obstacle)
+        return node
+
+    def _announce(self, step: str) -> None:
+        self.has_changed = True
+        click.echo(printable(step), err=True)
+
+
+def warn(text: str, prefix: str = "Warning: ") -> None:
+    click.echo("\n".join(wrap_text(text, prefix)), err=True)
+
+
+def _is_reachable(node: api.Node) -> bool:
+    reachable = api.RaftMemberStatus.Reachability.REACHABLE
+    return nodes.is_ready(node) and node.manager_status.reachability == reachable
+
+
+async def _wait(find_obstacle: Callable[[], Awaitable[str | None]]) -> None:
+    """Poll until there is no obstacle. The first manager restarts when the second one joins."""
+    deadline = time.monotonic() + _WAIT_SECONDS
+    while True:
+        try:
+            if not (obstacle := await find_obstacle()):
+                return
+        except Exception as error:
+            if not is_disconnected(error):
+                raise
+            obstacle = "no manager responds: check them, and repeat this command"
+        if time.monotonic() > deadline:
+            raise FailedPreconditionError(obstacle)
+        await asyncio.sleep(_POLL_SECONDS)
