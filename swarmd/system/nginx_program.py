@@ -14,6 +14,7 @@ from swarmd.api.networking.proxy_settings import MIN_NGINX, PORTS
 from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.errors import SwarmError
 from swarmd.system.proc_sockets import bound_sockets, open_files
+from swarmd.system.socket_owners import find_owners
 
 PID_FILE: Final = "nginx.pid"
 _TIMEOUT_SECONDS: Final = 60.0
@@ -87,6 +88,21 @@ def find_listening_master(directory: Path) -> psutil.Process | None:
             files, sockets = set(open_files(master.pid)), bound_sockets("tcp", master.pid)
             ports = {item.port for item in sockets if f"socket:[{item.inode}]" in files}
             return master if ports.issuperset(PORTS) else None
+    return None
+
+
+def find_conflict(directory: Path) -> tuple[str, str] | None:
+    """Return the problem and its fix if another program listens on one of the proxy's ports."""
+    ports = {
+        str(item.inode): item.port for item in bound_sockets("tcp", "self") if item.port in PORTS
+    }
+    for inode, owner in sorted(find_owners(ports).items(), key=lambda item: ports[item[0]]):
+        with contextlib.suppress(psutil.NoSuchProcess):
+            if not runs_in(psutil.Process(owner.lineage[0]), directory.resolve()):
+                fix = "stop it, or exclude this node with the proxy's --constraint"
+                if owner.name == "nginx" and not owner.program_id:
+                    fix = "if it is the package's default, run `systemctl disable --now nginx`"
+                return f"{owner} already listens on port {ports[inode]}", fix
     return None
 
 

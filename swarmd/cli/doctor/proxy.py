@@ -3,9 +3,7 @@
 import os
 from collections.abc import Iterator
 
-import psutil
-
-from swarmd.api.networking.proxy_settings import MIN_NGINX, PORTS
+from swarmd.api.networking.proxy_settings import MIN_NGINX
 from swarmd.api.protos.proxy_pb2 import SiteTable
 from swarmd.cli.doctor.findings import Finding, ok, skipped, warning
 from swarmd.cli.node_report import NodeReport
@@ -41,22 +39,7 @@ def check_proxy(config: NodeConfig) -> Iterator[Finding]:
                 f"nginx still uses the previous {', '.join(replaced)}",
                 "a running node switches within a minute; otherwise, see `swarmd logs`",
             )
-    elif conflicts := list(_find_conflicts()):
-        yield from conflicts
+    elif conflict := nginx_program.find_conflict(state_dir.volatile.nginx):
+        yield warning(*conflict)
     elif NodeReport.read(state_dir).alive:
         yield warning("nginx is not running", "correct the cause, which `swarmd logs` shows")
-
-
-def _find_conflicts() -> Iterator[Finding]:
-    listeners = {
-        connection.laddr.port: connection.pid
-        for connection in psutil.net_connections("tcp")
-        if connection.status == psutil.CONN_LISTEN and connection.laddr
-    }
-    for port in PORTS:
-        if pid := listeners.get(port):
-            name = psutil.Process(pid).name()
-            fix = "stop it, or exclude this node with the proxy's --constraint"
-            if name == "nginx":
-                fix = "if it is the package's default, run `systemctl disable --now nginx`"
-            yield warning(f"{name} (PID {pid}) already listens on port {port}", fix)

@@ -10,12 +10,11 @@ from swarmd import api
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.networking import endpoints, listening
 from swarmd.logs import fields, get_logger
+from swarmd.system.socket_owners import Owner, find_owners
 from workers.agent.executors.supervisor.isolation import is_isolated
 from workers.agent.networks.ingress.listeners import (
     ANY_ADDRESS,
     Listener,
-    Owner,
-    find_owners,
     list_listeners,
 )
 from workers.agent.networks.ingress.plan import Conflicts, PortKey, PublishedPort, Rival

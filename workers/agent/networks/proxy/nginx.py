@@ -20,7 +20,6 @@ from typing import Final
 
 import psutil
 
-from swarmd.api.networking.proxy_settings import PORTS
 from swarmd.api.protos.proxy_pb2 import SiteTable
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError
@@ -28,7 +27,6 @@ from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import StateDir, make_directory, swap_file
 from swarmd.system import commands, nginx_program
 from swarmd.system.trees import remove_tree
-from workers.agent.networks.ingress.listeners import Owner, find_owners, list_listeners
 from workers.agent.networks.proxy import config, files
 from workers.agent.networks.proxy.config import Config, Host
 from workers.common.reconcile import Failures
@@ -207,8 +205,8 @@ class Nginx:
         _signal(await asyncio.to_thread(self._processes))  # They finish their requests.
         for path in self._directory.glob("*.sock"):
             path.unlink(missing_ok=True)
-        if conflict := await asyncio.to_thread(self._find_conflict):
-            raise SwarmError(conflict)
+        if conflict := await asyncio.to_thread(nginx_program.find_conflict, self._directory):
+            raise SwarmError(": ".join(conflict))
         if error := await self._run("-c", str(self._directory / "nginx.conf"), cwd=self._directory):
             raise RefusedError(error)
         await self._wait(self._master, _STOP_SECONDS)
@@ -249,22 +247,6 @@ class Nginx:
             lines = [line for line in lines if _RELAY not in line] or lines  # It logs the cause.
             log.info("nginx reported errors", extra=fields(count=len(lines), last=lines[-1]))
         return text
-
-    def _find_conflict(self) -> str:
-        """Return which other program listens on one of the proxy's ports, or ""."""
-        ports = {
-            listener.inode: listener.port
-            for listener in list_listeners("tcp")
-            if listener.port in PORTS
-        }
-        owners, ours = find_owners(ports), {process.pid for process in self._processes()}
-        for inode, port in sorted(ports.items(), key=lambda item: item[1]):
-            if (owner := owners.get(inode, Owner())).lineage and owner.lineage[0] not in ours:
-                fix = "stop it, or exclude this node with --constraint"
-                if owner.name == "nginx" and not owner.program_id:
-                    fix = "if it is the package's default, run `systemctl disable --now nginx`"
-                return f"{owner} already listens on port {port}: {fix}"
-        return ""
 
     def _master(self) -> psutil.Process | None:
         return nginx_program.find_master(self._directory)
