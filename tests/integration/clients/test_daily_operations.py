@@ -135,14 +135,14 @@ def test_documented_commands_work(nodes: tuple[NetNode, NetNode]):
     everything = set(running(manager))
     workers = {f"shop_worker.{slot}" for slot in (1, 2, 3)}
     effects = {
-        "swarmctl service stop shop_worker": workers,
-        "swarmctl service start shop_worker": workers,
-        "swarmctl stack stop shop": everything,
-        "swarmctl stack start shop": everything,
-        "swarmctl service restart shop_web": {"shop_web.1", "shop_web.2"},
-        "swarmctl service restart shop_web.2": {"shop_web.2"},
+        "swarmd stop worker": workers,
+        "swarmd start worker": workers,
+        "swarmd stop shop": everything,
+        "swarmd start shop": everything,
+        "swarmd restart web": {"shop_web.1", "shop_web.2"},
+        "swarmd restart web.2": {"shop_web.2"},
         "swarmctl service restart --all-at-once shop_worker": workers,
-        "swarmctl stack restart shop": everything,
+        "swarmd restart shop": everything,
         "swarmctl service update --restart-memory 512m shop_worker": workers,
     }
     assert effects.keys() <= set(COMMANDS)
