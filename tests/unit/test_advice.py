@@ -8,8 +8,15 @@ from tests.support.advice import resolve, signature
 from tests.support.paths import ROOT
 from tests.support.source_advice import REPORTS, VALUE, recommendations
 
-NOT_ADVICE = ("swarmctl dial-stdio", "swarmctl version", "swarmd chaos", "swarmd run")
-"""Messages name these commands, but not as the fix for a problem."""
+NOT_ADVICE = (
+    "swarmctl dial-stdio",
+    "swarmctl version",
+    "swarmd chaos",
+    "swarmd doctor --json",
+    "swarmd run",
+    "swarmd status --json",
+)
+"""Messages and scripts name these commands, but not as the fix for a problem."""
 RUN_ELSEWHERE = {
     "swarmctl cluster join-token -q": "interop/migration/test_guide.py",
     "swarmctl cluster update --autolock": "integration/security/test_autolock.py",
@@ -25,6 +32,7 @@ RUN_ELSEWHERE = {
     "swarmctl volume create": "integration/cluster/test_volumes.py",
     "swarmd deploy": "integration/supervisorctl/test_access.py",
     "swarmd deploy --env-file": "integration/supervisorctl/test_endpoint.py",
+    "swarmd join --join-addr --join-token-file": "packages/node_add.py",
     "swarmd rollback --to": "integration/supervisorctl/test_move.py",
     "swarmd restore": "faults/test_backup.py",
     "swarmd start --force-new-cluster": "faults/test_three_managers.py",

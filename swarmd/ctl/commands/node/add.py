@@ -50,7 +50,7 @@ async def add(control: Control, address: str, manager: bool, package: Path | Non
     problems = await setup.find_problems(addition.shell)
     for problem in problems:
         warn(problem["message"], f"{problem['severity'].capitalize()}: ")
-        warn(problem["fix"], "  Fix: ")
+        click.echo(printable(f"  Fix: {problem['fix']}"), err=True)  # unwrapped, for pasting
     members = await list_all(control, "node")
     status = await check_connectivity(control, list(filter(nodes.can_take_tasks, members)))
     status = status or any(problem["severity"] == "error" for problem in problems)
