@@ -32,4 +32,4 @@ def create_image(directory: Path, suite: str) -> Path:
     """Return a root file system, which the caller must not change."""
     installed, available = _PACKAGES[suite]
     create = partial(bootstrap, suite=suite, installed=installed, available=available)
-    return build_once(suite, create, directory)
+    return build_once(suite, create, directory).resolve()  # `cp -a` would copy only a link
