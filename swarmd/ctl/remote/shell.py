@@ -71,7 +71,7 @@ class Shell:
                         process.terminate()
                         await process.wait()
             messages = ssh.read_messages(errors).strip()
-        if self.host and status == ssh.FAILED:
+        if self.host and status == ssh.FAILED and (messages or output is None):
             advice = ssh.advise(self.host, messages)
             raise UnavailableError(with_output(f"{self.label}: {advice}", messages))
         if output is None:

@@ -4,31 +4,27 @@ Each step acts only on what is missing, so a rerun needs no stored position. A m
 worker and is then promoted: the manager token is never sent, and a refusal leaves a usable worker.
 """
 
-import asyncio
-import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Final
 
 import click
 
 from swarmd import api
 from swarmd.api import nodes
-from swarmd.api.protos.proxy_pb2 import GetProxyRequest, GetProxyResponse
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, resolve
-from swarmd.ctl.connection_errors import is_disconnected
 from swarmd.ctl.output.render import wrap_text
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.remote.hosts import Host, parse_hosts
+from swarmd.ctl.remote.hosts import Host
 from swarmd.ctl.remote.shell import Shell
-from swarmd.ctl.servers import admission, setup
+from swarmd.ctl.servers import admission, proxies, setup
+from swarmd.ctl.servers.logins import Logins
 from swarmd.ctl.servers.packages import Package
+from swarmd.ctl.servers.waiting import wait_until_clear
 from swarmd.errors import FailedPreconditionError, PermissionDeniedError, SwarmError
-from swarmd.rpc.lists import get_status_name
 from swarmd.rpc.updates import update_object
 
 _WAIT_SECONDS: Final = 90.0
-_POLL_SECONDS: Final = 0.5
 
 
 class Addition:
@@ -65,11 +61,12 @@ class Addition:
             self._announce(f"Joining the cluster at {address}")
             await setup.join(self.shell, server, address, token)
         node = await self._start(server)
-        if await self._proxy_error(node) is not None:
+        hostname = node.description.hostname
+        if hostname in await proxies.read_errors(self._control):
             await self._install(self.shell, "nginx")
         if manager:
             node = await self._promote(node, managers)
-        await _wait(lambda: self._proxy_error(node))
+        await wait_until_clear(lambda: self._find_proxy_error(hostname), _WAIT_SECONDS, quiet=True)
         return node
 
     def _select_package(
@@ -93,24 +90,12 @@ class Addition:
         return package if version != server.version else None
 
     async def _find_shell(self, manager: api.Node) -> Shell:
-        """Return a shell on the only manager, to which this command is connected."""
-        label = manager.spec.annotations.labels.get(nodes.SSH_ADDRESS)
-        problem = "none of its addresses leads to its host"
-        for host in (
-            *(self._control.settings.hosts or [None]),
-            *(parse_hosts([label]) if label else ()),
-        ):
-            try:
-                identity = (await setup.inspect(Shell(host))).identity
-            except SwarmError as error:
-                problem = str(error)
-                continue
-            if identity and identity.node_id == manager.id:
-                return Shell(host)
-        raise FailedPreconditionError(
-            f"install etcd on the manager {display_name(manager)}, because this command cannot:"
-            f" {problem}"
-        )
+        try:
+            return (await Logins(self._control.settings.hosts).find(manager)).shell
+        except SwarmError as error:
+            raise FailedPreconditionError(
+                f"install etcd on the manager {display_name(manager)}, because this command {error}"
+            ) from error
 
     async def _install(self, shell: Shell, program: str) -> None:
         if not await setup.has_program(shell, program):
@@ -151,19 +136,9 @@ class Addition:
         await setup.start(self.shell)  # waits for its manager process
         return node
 
-    async def _proxy_error(self, node: api.Node) -> str | None:
-        """Return why the node's proxy does not run, "" if it does, or None if it has none."""
-        try:
-            proxy: GetProxyResponse = await self._control.proxy.GetProxy(GetProxyRequest())
-        except Exception as error:
-            if get_status_name(error) == "UNIMPLEMENTED":
-                return None
-            raise
-        for state in proxy.nodes:
-            if state.hostname == node.description.hostname:
-                cause = state.error or ("" if state.version else "see `swarmd logs` there")
-                return cause and f"{state.hostname} has joined, but its proxy is down: {cause}"
-        return None
+    async def _find_proxy_error(self, hostname: str) -> list[str]:
+        cause = (await proxies.read_errors(self._control)).get(hostname)
+        return [f"{hostname} has joined, but its proxy is down: {cause}"] if cause else []
 
     async def _update(self, node: api.Node, request: api.UpdateNodeRequest, step: str) -> None:
         if request.spec != node.spec:
@@ -175,11 +150,11 @@ class Addition:
     ) -> api.Node:
         node = api.Node()
 
-        async def find_obstacle() -> str:
+        async def find_obstacle() -> list[str]:
             node.CopyFrom(await resolve(self._control, "node", node_id))
-            return "" if condition(node) else f"{display_name(node)} {problem}"
+            return [] if condition(node) else [f"{display_name(node)} {problem}"]
 
-        await _wait(find_obstacle)
+        await wait_until_clear(find_obstacle, _WAIT_SECONDS, quiet=True)
         return node
 
     def _announce(self, step: str) -> None:
@@ -194,19 +169,3 @@ def warn(text: str, prefix: str = "Warning: ") -> None:
 def _is_reachable(node: api.Node) -> bool:
     reachable = api.RaftMemberStatus.Reachability.REACHABLE
     return nodes.is_ready(node) and node.manager_status.reachability == reachable
-
-
-async def _wait(find_obstacle: Callable[[], Awaitable[str | None]]) -> None:
-    """Poll until there is no obstacle. The first manager restarts when the second one joins."""
-    deadline = time.monotonic() + _WAIT_SECONDS
-    while True:
-        try:
-            if not (obstacle := await find_obstacle()):
-                return
-        except Exception as error:
-            if not is_disconnected(error):
-                raise
-            obstacle = "no manager responds: check them, and repeat this command"
-        if time.monotonic() > deadline:
-            raise FailedPreconditionError(obstacle)
-        await asyncio.sleep(_POLL_SECONDS)

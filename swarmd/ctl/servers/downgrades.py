@@ -74,11 +74,11 @@ def list_obstacles(snapshot: Snapshot, version: str) -> list[str]:
 
 
 def _missing_features(version: str) -> set[str]:
-    target = _parse_version(version)
-    return {feature for feature, since in kinds.SINCE.items() if _parse_version(since) > target}
+    target = parse_version(version)
+    return {feature for feature, since in kinds.SINCE.items() if parse_version(since) > target}
 
 
-def _parse_version(text: str) -> tuple[int, ...]:
+def parse_version(text: str) -> tuple[int, ...]:
     if not (match := re.match(r"(\d+)\.(\d+)\.(\d+)", text)):  # a package can add a suffix
         raise InvalidArgumentError(f'invalid version "{text}": must have the form 0.5.0')
     return tuple(map(int, match.groups()))

@@ -4,11 +4,12 @@ import contextlib
 from concurrent.futures import ThreadPoolExecutor, wait
 
 from tests.packages.examples.steps import WEB_APP
-from tests.packages.manual import ADDRESSES, CURL
+from tests.packages.manual import ADDRESSES, CURL, blocks
 from tests.packages.ssh_access import INSTALL_SSH, allow_login
 
 NEW_PACKAGE = "/srv/dist/swarmd_*.deb"
 ROLL = "swarmctl node roll"
+_EXAMPLE = "/usr/share/doc/swarmd/docs/examples/web-app"
 _BALANCER = """#!/bin/sh
 echo "$1 $NODE_NAME" >>/run/balancer.log
 case $1 in
@@ -38,14 +39,11 @@ def create_servers(cloud, template, user):
 
 def deploy_shop(cloud, server):
     """Deploy the installed release's example, with a static file that needs no database."""
-    _, settings, create_secrets = WEB_APP["Prepare the server"]
-    deploy, order = WEB_APP["Deploy"]
+    page = server.check(f"cat {_EXAMPLE}/README.md")
+    _, settings, create_secrets = blocks("Prepare the server", page)
+    deploy, order = blocks("Deploy\n", page)
     (server.tree / "root/restic.env").write_text(settings)
-    server.check("""
-        cd /usr/share/doc/swarmd/docs/examples/web-app/app
-        mkdir static
-        echo open >static/hours
-    """)
+    server.check(f"cd {_EXAMPLE}/app; mkdir static; echo open >static/hours")
     assert '"orders":["book"]' in server.check(create_secrets + deploy + order)
     (cloud.client.tree / "ca.crt").write_text((server.tree / "root/ca.crt").read_text())
 
@@ -80,7 +78,8 @@ def no_failed_requests(cloud, path, expected):
     *responses, _ = cloud.client.check("cat /run/responses").splitlines()
     print(f"{len(responses)} requests")  # noqa: T201 - shown with -s
     assert responses
-    assert [line for line in responses if expected not in line] == []
+    failures = [line for line in responses if expected not in line]
+    assert not failures, failures
 
 
 def run_with_reboots(cloud, servers, command):

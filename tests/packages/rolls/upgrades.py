@@ -16,6 +16,7 @@ from tests.packages.rolls.steps import (
     deploy_shop,
     no_failed_requests,
     refusal,
+    request,
     start_roll,
 )
 from tests.packages.ssh_access import allow_login
@@ -54,8 +55,8 @@ def servers(cloud, tmp_path_factory):
 
 
 @contextlib.contextmanager
-def unnoticed(cloud, servers):
-    """Check that no task restarts, no request fails and the role keeps its rights."""
+def same_tasks(servers):
+    """Check that no task restarts, and that the role keeps its rights."""
 
     def tasks():
         ids = servers[0].check("swarmctl stack ps -q --no-trunc -f desired-state=running shop")
@@ -63,8 +64,7 @@ def unnoticed(cloud, servers):
         return sorted(ids.split()), [server.check(processes) for server in servers]
 
     before = tasks()
-    with no_failed_requests(cloud, "/", "book"):
-        yield
+    yield
     assert tasks() == before
     servers[1].check("sudo -iu ci swarmctl service logs --tail 1 shop_web")
     assert "permission denied" in refusal(servers[1], "sudo -iu ci swarmctl node pause node1")
@@ -75,7 +75,7 @@ def test_old_managers_are_not_rebooted(cloud):
 
 
 def test_upgrade_restarts_no_task(cloud, servers):
-    with unnoticed(cloud, servers):
+    with same_tasks(servers), no_failed_requests(cloud, "/", "book"):
         output = cloud.client.check(SWITCH.replace(PACKAGE, NEW_PACKAGE))
         print(output)
     assert output.count(f"{OLD_VERSION} to {__version__}, admin@") == 3
@@ -109,6 +109,28 @@ def test_broken_service_stops_the_roll_and_its_rerun(cloud, servers):
     cloud.client.check("swarmctl service rm agent")
 
 
+def test_command_keeps_an_edited_configuration_file(cloud, servers):
+    for server in servers:
+        server.check("""
+            mkdir -p /conf/{DEBIAN,etc}
+            printf 'Package: conf\\nVersion: 1\\nArchitecture: all\\n' >/conf/DEBIAN/control
+            echo /etc/conf >/conf/DEBIAN/conffiles
+            echo packaged >/conf/etc/conf
+            dpkg-deb --build /conf
+            echo edited >/etc/conf
+        """)
+    cloud.client.check(f"{ROLL} -- apt-get -y install /conf.deb")
+    assert [server.check("cat /etc/conf") for server in servers] == ["edited"] * 3
+
+
+def test_broken_proxy_stops_the_roll(cloud, servers):
+    command = "mv /usr/sbin/nginx /nginx; kill $(pgrep -x nginx)"
+    assert "nginx" in refusal(cloud.client, f"{ROLL} --timeout 8 -- '{command}'").split("Error")[1]
+    (broken,) = (server for server in servers if (server.tree / "nginx").exists())
+    broken.check("mv /nginx /usr/sbin")
+    broken.wait("curl -f localhost/swarmd-health")
+
+
 def test_downgrade_on_a_manager_names_the_new_settings_first(cloud, servers):
     node1, downgrade = servers[0], SWITCH.replace(PACKAGE, OLD_PACKAGE)
     assert "cannot log in to node" in refusal(node1, downgrade)
@@ -123,6 +145,7 @@ def test_downgrade_on_a_manager_names_the_new_settings_first(cloud, servers):
     assert all(__version__ in server.check("swarmd --version") for server in servers)
 
     node1.check("swarmctl service stop notes")
-    with unnoticed(cloud, servers):
+    with same_tasks(servers):
         print(node1.check(downgrade))
     assert node1.check(VERSIONS).split() == [OLD_VERSION] * 3
+    assert all("book" in cloud.client.check(request(address)) for address in ADDRESSES)

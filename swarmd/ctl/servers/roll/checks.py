@@ -1,7 +1,6 @@
 """The reasons to refuse a roll before it changes a node."""
 
 import contextlib
-import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
@@ -12,7 +11,8 @@ from swarmd.api.settings import kinds
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name
 from swarmd.ctl.servers import downgrades
-from swarmd.ctl.servers.roll.hosts import Server
+from swarmd.ctl.servers.downgrades import parse_version
+from swarmd.ctl.servers.logins import NodeHost
 from swarmd.ctl.servers.roll.job import Job
 from swarmd.security import unlock_key
 from swarmd.system.boot_ids import kernel_boot_id
@@ -21,11 +21,7 @@ _MIN_SAFE_MANAGERS: Final = 3
 
 
 def is_older(version: str, other: str) -> bool:
-    return bool(version) and _numbers(version) < _numbers(other)
-
-
-def _numbers(version: str) -> list[int]:
-    return list(map(int, re.findall(r"\d+", version)[:3]))
+    return bool(version and other) and parse_version(version) < parse_version(other)
 
 
 def describe_quorum_loss(members: Iterable[api.Node]) -> str:
@@ -40,7 +36,7 @@ def describe_quorum_loss(members: Iterable[api.Node]) -> str:
 
 
 async def find_obstacles(
-    control: Control, job: Job, targets: Sequence[tuple[api.Node, Server]]
+    control: Control, job: Job, targets: Sequence[tuple[api.Node, NodeHost]]
 ) -> list[str]:
     """Return why these nodes cannot be restarted or rebooted, each with its fix."""
     found, older = list[str](), set[str]()
@@ -58,11 +54,11 @@ async def find_obstacles(
             )
     for version in sorted(older):
         lines = await downgrades.find_obstacles(control, version)
-        found += (f"not supported by {version}: {line}" for line in lines)
+        found += (f"for {version}: {line}" for line in lines)
     return found
 
 
-def _reboot_obstacles(node: api.Node, server: Server, version: str) -> Iterator[str]:
+def _reboot_obstacles(node: api.Node, server: NodeHost, version: str) -> Iterator[str]:
     name, since = display_name(node), kinds.SINCE[nodes.REBOOT_FEATURE]
     with contextlib.suppress(OSError):  # the client need not run Linux
         if server.boot_id == kernel_boot_id():
@@ -79,6 +75,6 @@ def _reboot_obstacles(node: api.Node, server: Server, version: str) -> Iterator[
         yield f"--reboot needs swarmd {since} on {name}: change the version in a separate roll"
 
 
-async def _has_unlock_key(server: Server, key: bytes) -> bool:
+async def _has_unlock_key(server: NodeHost, key: bytes) -> bool:
     script = f"grep -sFf - {locations.SYSTEM.config} | grep -qiE '^\\s*unlock[-_]key'"
     return not (await server.shell.run(script, unlock_key.encode(key).encode())).status

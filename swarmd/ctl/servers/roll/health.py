@@ -1,6 +1,6 @@
 """Decide whether the cluster is well enough for a roll to continue."""
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 
 from swarmd import api
@@ -10,6 +10,7 @@ from swarmd.api.replicas.state import WORKING
 from swarmd.api.scheduling import node_problems
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all
+from swarmd.ctl.servers import proxies
 from swarmd.rpc.states import read_states
 
 
@@ -46,8 +47,20 @@ def why_skipped(node: api.Node) -> str:
     return "it does not run swarmd" if nodes.is_described(node) and nodes.is_foreign(node) else ""
 
 
-def unready_nodes(members: Iterable[api.Node], degraded: Collection[str]) -> Iterator[str]:
-    """Describe the nodes that are away, or that have a problem and are not in `degraded`."""
+async def read_faults(control: Control, members: Iterable[api.Node]) -> dict[str, str]:
+    """Describe each node that is degraded or whose proxy is down, by its ID."""
+    faults, proxy_errors = {}, await proxies.read_errors(control)
+    for node in members:
+        name = display_name(node)
+        if node_problems.is_degraded(node):
+            faults[node.id] = f"{name} is degraded: {node_problems.summaries(node)[0]}"
+        elif cause := proxy_errors.get(node.description.hostname):
+            faults[node.id] = f"the proxy of {name} is down: {cause}"
+    return faults
+
+
+def unready_nodes(members: Iterable[api.Node]) -> Iterator[str]:
+    """Describe the nodes that are away."""
     for node in (node for node in members if not why_skipped(node)):
         name = display_name(node)
         is_reachable = node.manager_status.reachability == api.RaftMemberStatus.REACHABLE
@@ -55,5 +68,3 @@ def unready_nodes(members: Iterable[api.Node], degraded: Collection[str]) -> Ite
             yield f"manager {name} is unreachable, which puts the quorum at risk"
         elif not nodes.is_ready(node) or nodes.announced_shutdown(node):
             yield ": ".join(filter(None, (f"{name} is not ready", node.status.message)))
-        elif node_problems.is_degraded(node) and node.id not in degraded:
-            yield f"{name} is degraded: {node_problems.summaries(node)[0]}"

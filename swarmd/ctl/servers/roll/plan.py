@@ -13,8 +13,8 @@ from swarmd.api.protos.maintenance_pb2 import PlanResponse, TaskChange
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name
 from swarmd.ctl.output.table import printable
+from swarmd.ctl.servers.logins import NodeHost
 from swarmd.ctl.servers.roll import draining, health
-from swarmd.ctl.servers.roll.hosts import Server
 from swarmd.ctl.servers.roll.job import Job
 from swarmd.ctl.servers.roll.position import Position
 
@@ -50,7 +50,7 @@ async def show(
     job: Job,
     position: Position,
     members: Sequence[api.Node],
-    targets: Sequence[tuple[api.Node, Server]],
+    targets: Sequence[tuple[api.Node, NodeHost]],
 ) -> None:
     """Print the steps, each node with the replicas that will be down, and the exceptions."""
     states = await health.read_services(control)

@@ -21,7 +21,7 @@ from grpc import StatusCode, aio
 from swarmd import api
 from swarmd.api import times
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.servers.roll.waiting import POLL_SECONDS, describe_outage
+from swarmd.ctl.servers.waiting import POLL_SECONDS, describe_outage
 from swarmd.errors import FailedPreconditionError, SwarmError, UnavailableError
 
 RESUME_SECONDS: Final = 24 * 3600.0

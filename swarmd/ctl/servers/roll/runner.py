@@ -15,14 +15,13 @@ from grpc import aio
 from swarmd import api
 from swarmd.api import nodes, times
 from swarmd.api.display.words import counted
-from swarmd.api.scheduling import node_problems
 from swarmd.concurrency import background, time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.moves import follow_changes
+from swarmd.ctl.servers.logins import Logins
 from swarmd.ctl.servers.roll import checks, draining, health, plan
-from swarmd.ctl.servers.roll.hosts import Directory
 from swarmd.ctl.servers.roll.job import Job
 from swarmd.ctl.servers.roll.position import (
     CHALLENGE_SECONDS,
@@ -34,7 +33,7 @@ from swarmd.ctl.servers.roll.position import (
     require_unlocked,
 )
 from swarmd.ctl.servers.roll.turn import Turn
-from swarmd.ctl.servers.roll.waiting import listed, retry, wait_until_clear
+from swarmd.ctl.servers.waiting import listed, retry, wait_until_clear
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc.errors import from_rpc_error
 
@@ -53,8 +52,8 @@ async def roll(control: Control, job: Job, *, dry_run: bool) -> None:
     else:
         if stored:
             click.echo("Starting over: the unfinished roll has other arguments or is a day old.")
-        degraded = filter(node_problems.is_degraded, await list_all(control, "node"))
-        position = Position(job.digest, degraded=[node.id for node in degraded])
+        faults = await health.read_faults(control, await list_all(control, "node"))
+        position = Position(job.digest, degraded=sorted(faults))
     runner = _Runner(control, job, Lock(control, position, stored))
     await runner.prepare(dry_run=dry_run)
     if dry_run:
@@ -69,7 +68,7 @@ class _Runner:
         self._job = job
         self._lock = lock
         self._position = lock.position
-        self._directory = Directory(control.settings.hosts)
+        self._logins = Logins(control.settings.hosts)
         self._place = "before the first node"
 
     async def prepare(self, *, dry_run: bool) -> None:
@@ -84,7 +83,7 @@ class _Runner:
             )
         members = await self._list_nodes()
         remaining = plan.remaining(members, position)
-        targets = [(node, await self._directory.find(node)) for node in remaining]
+        targets = [(node, await self._logins.find(node)) for node in remaining]
         await plan.show(self._control, job, position, members, targets)
         restarted = [item for item in targets if job.restarts_swarmd or item[1].is_outdated]
         if obstacles := await checks.find_obstacles(self._control, job, restarted):
@@ -139,7 +138,7 @@ class _Runner:
                 position.running |= health.count_working(states)
                 position.node_id, position.step = node.id, Step.UPDATE
                 await retry(self._lock.save, seconds)
-            await Turn(self._control, self._job, self._lock, self._directory, node).run()
+            await Turn(self._control, self._job, self._lock, self._logins, node).run()
             position.finished.append(node.id)
             position.node_id = ""
             await retry(self._lock.save, seconds)
@@ -167,8 +166,7 @@ class _Runner:
         return await retry(partial(list_all, self._control, "node"), self._job.timeout_seconds)
 
     async def _find_unready(self) -> list[str]:
-        members = await list_all(self._control, "node")
-        return list(health.unready_nodes(members, self._position.degraded))
+        return list(health.unready_nodes(await list_all(self._control, "node")))
 
     async def _find_worsened(self) -> list[str]:
         states = await health.read_services(self._control)

@@ -15,11 +15,11 @@ from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all
 from swarmd.ctl.rollout.moves import follow_changes
 from swarmd.ctl.servers import packages
+from swarmd.ctl.servers.logins import Logins, NodeHost, address_of
 from swarmd.ctl.servers.roll import checks, draining, health, hosts
-from swarmd.ctl.servers.roll.hosts import Directory, Server
 from swarmd.ctl.servers.roll.job import Job
 from swarmd.ctl.servers.roll.position import Lock, Step
-from swarmd.ctl.servers.roll.waiting import listed, report, retry, wait_until_clear
+from swarmd.ctl.servers.waiting import listed, report, retry, wait_until_clear
 from swarmd.errors import FailedPreconditionError, SwarmError
 
 _STABLE_SECONDS: Final = 5.0
@@ -33,13 +33,13 @@ class Turn:
     control: Control
     job: Job
     lock: Lock
-    directory: Directory
+    logins: Logins
     node: api.Node
 
     async def run(self) -> None:
         position = self.lock.position
-        await self._wait_for_cluster(with_services=False)
-        server = await self.directory.find(self.node)
+        await self._wait_for_other_nodes()
+        server = await self.logins.find(self.node)
         has_rebooted = position.step == Step.RESTART and server.boot_id != position.boot_id
         if position.step != Step.RECOVER and not has_rebooted:
             await self._change(server)
@@ -49,7 +49,7 @@ class Turn:
         await self._request(draining.restore)
         await self._run_hook("--after", self.job.after)
 
-    async def _change(self, server: Server) -> None:
+    async def _change(self, server: NodeHost) -> None:
         job, position = self.job, self.lock.position
         await self._run_hook("--before", job.before)
         if job.reboot:
@@ -60,14 +60,14 @@ class Turn:
         await self._advance(position.step)
         if position.step == Step.UPDATE:
             await self._update(server)
-            server = await self.directory.find(self.node)
+            server = await self.logins.find(self.node)
         if not (job.reboot or job.package or server.is_outdated):
             return
         # The command may have changed the version, and tasks or faults may have arrived meanwhile.
         await self._check_restart(server)
         if job.reboot:
             await self._drain()
-        await self._wait_for_cluster(with_services=False, with_self=False)
+        await self._wait_for_other_nodes()
         position.boot_id = server.boot_id
         await self._advance(Step.RESTART)
         if job.reboot:
@@ -90,17 +90,17 @@ class Turn:
         await wait_until_clear(unfinished, seconds)
         await self._request(draining.unpause)
 
-    async def _update(self, server: Server) -> None:
-        key = self.lock.position.id
+    async def _update(self, server: NodeHost) -> None:
         if package := self.job.package:
             report(f"installing swarmd {package.version}")
             script = await packages.stage(server.shell, package)
             await server.shell.check("install the package", script)
         if self.job.command:
             report("running the command")
-            await hosts.run(server.shell, "the command", self.job.command, f"{key}.command")
+            key = f"{self.lock.position.id}.command"
+            await hosts.run(server.shell, "the command", self.job.command, key)
 
-    async def _check_restart(self, server: Server) -> None:
+    async def _check_restart(self, server: NodeHost) -> None:
         async def find_obstacles() -> list[str]:
             found = await checks.find_obstacles(self.control, self.job, [(self.node, server)])
             loss = checks.describe_quorum_loss(await list_all(self.control, "node"))
@@ -112,17 +112,23 @@ class Turn:
             problem = f"swarmd {server.installed} is installed, but was not started"
             raise FailedPreconditionError(listed(problem, obstacles))
 
-    async def _wait_for_cluster(
-        self, *, with_services: bool = True, with_self: bool = True, stable_seconds: float = 0
-    ) -> None:
+    async def _wait_for_other_nodes(self) -> None:
+        async def find_problems() -> list[str]:
+            members = await list_all(self.control, "node")
+            return list(health.unready_nodes(node for node in members if node.id != self.node.id))
+
+        await wait_until_clear(find_problems, self.job.timeout_seconds)
+
+    async def _wait_for_cluster(self, stable_seconds: float) -> None:
         position = self.lock.position
 
         async def find_problems() -> list[str]:
             members = await list_all(self.control, "node")
-            selected = (node for node in members if with_self or node.id != self.node.id)
-            states = await health.read_services(self.control) if with_services else ()
+            faults = await health.read_faults(self.control, members)
+            states = await health.read_services(self.control)
             return [
-                *health.unready_nodes(selected, position.degraded),
+                *health.unready_nodes(members),
+                *(text for node_id, text in faults.items() if node_id not in position.degraded),
                 *health.worsened_services(states, position.running),
             ]
 
@@ -140,7 +146,7 @@ class Turn:
         if not command:
             return
         report(f"running the {flag} command")
-        variables = {"NODE_NAME": display_name(self.node), "NODE_ADDRESS": self.node.status.addr}
+        variables = {"NODE_NAME": display_name(self.node), "NODE_ADDRESS": address_of(self.node)}
         process = await asyncio.create_subprocess_shell(command, env=os.environ | variables)
         if status := await process.wait():
             raise SwarmError(f"the {flag} command failed with exit status {status}")

@@ -5,8 +5,8 @@ import pytest
 from swarmd import api
 from swarmd.api.conditions import NodeCondition
 from swarmd.api.protos.states_pb2 import ServiceState
-from swarmd.api.scheduling import node_problems
 from swarmd.api.settings import kinds
+from swarmd.ctl.servers.logins import address_of
 from swarmd.ctl.servers.packages import Package
 from swarmd.ctl.servers.roll import checks, health, plan
 from swarmd.ctl.servers.roll.job import Job
@@ -34,13 +34,25 @@ def test_leader_is_last_unless_its_turn_was_interrupted(position, order):
 
 
 def test_nodes_that_hold_a_roll():
-    stopping, full, known = worker("stopping"), worker("full"), worker("known")
+    stopping = worker("stopping")
     stopping.status.message = NodeCondition.SHUTTING_DOWN.text()
-    for node in (full, known):
-        node_problems.describe(node.description, {node_problems.ProblemKind.CONTAINERS: "gone"})
-    holding = [stopping, full, worker("down", "DOWN"), manager("cut", "UNREACHABLE")]
-    members = [*holding, known, manager("ok")]
-    assert [node for node in members if any(health.unready_nodes([node], ["known"]))] == holding
+    holding = [stopping, worker("down", "DOWN"), manager("cut", "UNREACHABLE")]
+    members = [*holding, worker("ready"), manager("reachable")]
+    assert [node for node in members if any(health.unready_nodes([node]))] == holding
+
+
+@pytest.mark.parametrize(
+    ("seen", "advertised", "expected"),
+    [
+        ("127.0.0.1", "10.0.0.1:4242", "10.0.0.1"),
+        ("::1", "[2001:db8::1]:4242", "2001:db8::1"),
+        ("10.0.0.2", "", "10.0.0.2"),
+    ],
+)
+def test_hooks_get_an_address_that_other_hosts_reach(seen, advertised, expected):
+    assert (
+        address_of(api.Node(status={"addr": seen}, manager_status={"addr": advertised})) == expected
+    )
 
 
 def web(state, running, desired=3, **fields):

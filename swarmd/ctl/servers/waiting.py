@@ -50,7 +50,11 @@ async def retry(request: Callable[[], Awaitable[_Result]], seconds: float) -> _R
 
 
 async def wait_until_clear(
-    find_problems: Callable[[], Awaitable[Sequence[str]]], seconds: float, stable_seconds: float = 0
+    find_problems: Callable[[], Awaitable[Sequence[str]]],
+    seconds: float,
+    stable_seconds: float = 0,
+    *,
+    quiet: bool = False,
 ) -> None:
     """Wait until there has been no problem for `stable_seconds`, or raise SwarmError."""
     started_at = noticed_at = failed_at = time.monotonic()
@@ -65,7 +69,7 @@ async def wait_until_clear(
             failed_at = now
             if now - started_at > seconds:
                 raise SwarmError(listed(f"timed out after {seconds:g} s", problems))
-            if now - noticed_at > _NOTICE_SECONDS and problems[0] != notice:
+            if not quiet and now - noticed_at > _NOTICE_SECONDS and problems[0] != notice:
                 notice, noticed_at = problems[0], now
                 report(f"waiting: {notice.splitlines()[0]}")
         elif now - failed_at >= stable_seconds:
