@@ -51,13 +51,12 @@ async def restore(control: Control, node_id: str) -> None:
 async def _update(control: Control, node_id: str, target: _Availability.ValueType | None) -> None:
     node = (await control.api.GetNode(api.GetNodeRequest(node_id=node_id))).node
     spec = copy.deepcopy(node.spec)
-    earlier = spec.annotations.labels.pop(
-        nodes.REBOOTING, enum_name(_Availability, spec.availability).lower()
-    )
+    labels = spec.annotations.labels
+    if not nodes.is_rebooting(node):
+        labels[nodes.REBOOTING] = enum_name(_Availability, spec.availability).lower()
     if target is None:
-        target = _Availability.PAUSE if earlier == "pause" else _Availability.ACTIVE
-    else:
-        spec.annotations.labels[nodes.REBOOTING] = earlier
+        was_paused = labels.pop(nodes.REBOOTING) == "pause"
+        target = _Availability.PAUSE if was_paused else _Availability.ACTIVE
     if not nodes.is_drained(node):  # the operator's decision, before or during the roll
         spec.availability = target
     if spec != node.spec:
