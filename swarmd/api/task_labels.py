@@ -98,6 +98,10 @@ class TaskLabel:
     """The node on which the replica last ran."""
     HOST: Final = _text("swarmd.host")
     """A node of the host that an imported or transferred replica returns to."""
+    APART: Final = _Label[bool](
+        "swarmd.apart", default=False, parse="true".__eq__, format=lambda value: str(value).lower()
+    )
+    """Whether the service is exempt from sharing a node with its dependencies at localhost."""
     DATA: Final = _text("swarmd.data")
     """The data directory that the task's `data_from` refers to, if there is one."""
     DATA_STAMP: Final = _text("swarmd.data-stamp")
@@ -109,6 +113,8 @@ class TaskLabel:
         lambda node_ids: ",".join(sorted(node_ids)),
     )
     """The nodes that lack the task's executable, directory or user."""
+    REJECTION: Final = _text("swarmd.rejection")
+    """The error of the last skipped node, whose task the reaper may have deleted."""
     SKIPPED: Final = _flag("swarmd.skipped")
     """Marks a rejected task for which another node is tried. The rejection is not a failure."""
     REPLACES: Final = _text("swarmd.replaces")

@@ -4,7 +4,7 @@ A move is requested by a label on the task, or by draining its node. The replace
 task in a label. The whole state is in the tasks, so any leader can continue a move.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from enum import Enum, StrEnum, auto
 from typing import Final
@@ -17,6 +17,7 @@ from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 
 _MAX_FAILURES: Final = 3
+_MAX_REJECTIONS: Final = 5  # by then, the scheduler has tried another node if there is one
 
 
 class Reason(StrEnum):
@@ -99,6 +100,19 @@ def is_unschedulable(task: api.Task) -> bool:
 def keeps_failing(task: api.Task) -> bool:
     """Return whether so many of the task's predecessors have failed that a drain stops waiting."""
     return TaskLabel.RESTART_FAILURES.read(task) >= _MAX_FAILURES
+
+
+def is_rejected(slot: Sequence[api.Task], all_nodes: Iterable[api.Node]) -> bool:
+    """Return whether the slot's move is only retried on nodes that keep rejecting it."""
+    if (pair := find_pair(slot)) is None:
+        return False
+    old, new = pair
+    rejected = [task for task in slot if task.status.state == api.TaskState.REJECTED]
+    if new not in rejected or not keeps_failing(new):
+        return False
+    tried = {task.node_id for task in rejected if source_id(task) == old.id}
+    available = {node.id for node in all_nodes if nodes.can_take_tasks(node)}
+    return available <= tried or TaskLabel.RESTART_FAILURES.read(new) > _MAX_REJECTIONS
 
 
 def describe_failure(task: api.Task) -> str:

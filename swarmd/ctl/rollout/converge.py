@@ -35,6 +35,7 @@ from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout import scaling
 from swarmd.ctl.rollout.advice import explain_failure, explain_wait, list_node_problems
 from swarmd.ctl.rollout.progress import ProgressDisplay
+from swarmd.ctl.rollout.separations import list_separations
 from swarmd.ctl.rollout.unclean_stops import UncleanStops
 from swarmd.errors import ExitStatus
 
@@ -138,7 +139,8 @@ async def _warn_of_old_secrets(control: Control, display: ProgressDisplay) -> No
 
 async def warn_of_node_problems(control: Control, service_ids: Collection[str]) -> None:
     """Print the failures that can affect services even if their tasks are running."""
-    for line in await list_node_problems(control, service_ids):
+    problems = await list_node_problems(control, service_ids)
+    for line in problems + await list_separations(control, service_ids):
         click.echo(f"Warning: {printable(line)}", err=True)
 
 

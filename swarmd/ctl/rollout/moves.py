@@ -11,6 +11,7 @@ import click
 
 from swarmd import api
 from swarmd.api import defaults, nodes, tasks
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.display.words import counted
 from swarmd.api.lifecycle import moves
 from swarmd.api.lifecycle.moves import Outcome, State
@@ -92,6 +93,10 @@ class _Move:
     changed_at: float = 0.0
     began_at: float = 0.0
     is_stopping: bool = False
+    is_waiting: bool = False
+    is_rejected: bool = False
+    """Whether the task still runs, while the other nodes keep rejecting its replacements."""
+    printed: set[str] = field(default_factory=set)
 
     def __post_init__(self) -> None:
         self.line = f"{printable(display_name(self.old))}: the manager has not responded"
@@ -144,10 +149,17 @@ class _Follower:
                 if get_status_name(error) not in _TRANSIENT_STATUSES:
                     raise
             else:
-                if all(move.has_ended(time.monotonic()) for move in self.moves):
+                if self._has_ended():
                     return
             await asyncio.sleep(interval)
             interval = min(1.1 * interval, _MAX_POLL_SECONDS)
+
+    def _has_ended(self) -> bool:
+        """Return whether each move has ended, or is held up by one that no node accepts."""
+        left = [move for move in self.moves if not move.has_ended(time.monotonic())]
+        if any(move.is_rejected for move in left):
+            return all(move.is_rejected or move.is_waiting for move in left)
+        return not left
 
     async def _poll(self) -> None:
         service_ids = sorted({move.old.service_id for move in self.moves})
@@ -169,6 +181,11 @@ class _Follower:
             outcome = moves.outcome(old, slot, source)
             if self.drained and move.is_hopeless(outcome, slot, time.monotonic()):
                 outcome = Outcome(State.CRASHED, outcome.error, outcome.successor)
+            new = outcome.successor
+            move.is_waiting = outcome.state is State.WAITING or bool(
+                new and moves.is_unschedulable(new)
+            )
+            move.is_rejected = bool(self.drained) and moves.is_rejected(slot, self._nodes.values())
             move.is_stopping = _is_stopping(old.id, slot, source)
             self._record(move, outcome)
 
@@ -177,10 +194,17 @@ class _Follower:
             move.state, move.changed_at = outcome.state, time.monotonic()
         old = move.old
         name = f"{old.service_annotations.name}.{old.slot or self._hostname(old.node_id)}"
-        previous, move.line = move.line, printable(f"{name}: {self._describe(move, outcome)}")
-        if move.line != previous and move.state is not State.WAITING and not self.quiet:
+        step = printable(f"{name}: {self._describe(move, outcome)}")
+        move.line = f"{step}: {printable(outcome.error)}" if outcome.error else step
+        is_skipping = self.drained and TaskCondition.MISSING_PREREQUISITE.is_text(outcome.error)
+        # The summary has the reason why a replica cannot move.
+        is_final = move.is_waiting or move.is_rejected or is_skipping
+        news = {step, "" if is_final else outcome.error} - {""} - move.printed
+        if news and move.state is not State.WAITING and not self.quiet:
+            move.printed |= news
             done = sum(other.succeeded for other in self.moves)
-            click.echo(f"[{done}/{len(self.moves)}] {move.line}", err=True)
+            line = move.line if outcome.error in news else step
+            click.echo(f"[{done}/{len(self.moves)}] {line}", err=True)
 
     def _describe(self, move: _Move, outcome: Outcome) -> str:
         new = outcome.successor
@@ -188,7 +212,9 @@ class _Follower:
         source = self._hostname(move.old.node_id)
         stops = move.is_stopping or new is None or tasks.is_running(new)
         arrival = f"starting{place}" if place else "waiting for a node"
-        text = {
+        if move.is_rejected:
+            return f"rejected by the other nodes, and runs on {source} until its drain timeout"
+        return {
             State.WAITING: f"still on {source}, waiting for other tasks",
             State.MOVING: f"stopping on {source}" if stops else arrival,
             State.DONE: f"running{place}",
@@ -197,7 +223,6 @@ class _Follower:
             State.CRASHED: "failed to start",
             State.FAILED: f"still running on {source}",
         }[outcome.state]
-        return f"{text}: {outcome.error}" if outcome.error else text
 
     def _hostname(self, node_id: str) -> str:
         node = self._nodes.get(node_id)

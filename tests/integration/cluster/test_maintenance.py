@@ -79,6 +79,29 @@ def test_drain_returns_if_a_replacement_keeps_failing(manager, tmp_path):
     assert "once.1: failed to start" in drain.stderr
 
 
+def test_drain_returns_if_every_other_node_rejects_a_replica(manager, tmp_path):
+    ctl(manager, "node", "activate", "two")
+    ctl(manager, "node", "pause", "one")
+    (directory := tmp_path / "app").mkdir()
+    (directory / "file").touch()
+    programs = {
+        "lost": [f"--workdir={directory}"],
+        "unbuilt": [f"--artifact={directory}", f"--artifact-setup=test -e {directory}"],
+    }
+    for name, flags in programs.items():
+        create = ("service", "create", f"--name={name}", "--update-monitor=100ms", *flags)
+        ctl(manager, *create, "--restart-delay=100ms", "host", "sleep", "1000")
+    ctl(manager, "node", "activate", "one")
+    directory.rename(tmp_path / "gone")
+    drain = ctl(manager, "node", "drain", "--wait", "two", status=1).stderr
+    ctl(manager, "service", "rm", "unbuilt")
+    rest = ctl(manager, "node", "drain", "--wait", "two", status=1).stderr
+    ctl(manager, "service", "rm", "lost")
+    assert "unbuilt.1: rejected by the other nodes, and runs on two" in drain
+    assert drain.count("dir: ") == 1
+    assert "lost.1: stopped, and cannot move: pinned to two (drained) because every" in rest
+
+
 @pytest.mark.parametrize(
     ("args", "status", "message"),
     [

@@ -119,6 +119,8 @@ LABELS = [
     (TaskLabel.DATA_STAMP, "swarmd.data-stamp", "{}", "{}"),
     (TaskLabel.HOST, "swarmd.host", "n1", "n1"),
     (TaskLabel.SKIPPED_NODES, "swarmd.skipped-nodes", "n1,n2", frozenset({"n2", "n1"})),
+    (TaskLabel.REJECTION, "swarmd.rejection", "dir: missing", "dir: missing"),
+    (TaskLabel.APART, "swarmd.apart", "true", True),
     (TaskLabel.SKIPPED, "swarmd.skipped", "true", True),
     (TaskLabel.REPLACES, "swarmd.replaces", "t1", "t1"),
     (TaskLabel.MOVED_FROM, "swarmd.moved-from", "t1", "t1"),

@@ -18,7 +18,7 @@ from swarmd.errors import FailedPreconditionError, NotFoundError, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Select, Store, WriteTx
 from workers.manager.exec import access
-from workers.manager.placement import affinity, fit
+from workers.manager.placement import colocation, fit
 
 log = get_logger(__name__)
 
@@ -122,12 +122,12 @@ def _exclude_unsupported_nodes(tx: WriteTx, task: api.Task) -> None:
 
 
 def _pinned_node(tx: WriteTx, service: api.Service) -> str:
-    """Return the node that has the files of the service's first replica, if it is pinned."""
+    """Return the node that the service's first replica requires, if there is one."""
     spec = service.spec
     task = api.Task(
         service_id=service.id, slot=1, spec=spec.task, service_annotations=spec.annotations
     )
-    required = affinity.resolve(tx, task)
+    required = colocation.Groups(tx).resolve(task)
     if required.obstacle:
         raise FailedPreconditionError(f"{spec.annotations.name} is {required.obstacle}")
     return required.node_id

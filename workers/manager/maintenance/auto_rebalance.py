@@ -16,6 +16,7 @@ from swarmd.logs import fields, get_logger
 from swarmd.store import AnyChange, Created, Deleted, Select, Store, Updated
 from workers.manager.maintenance import rebalance
 from workers.manager.orchestrators.loop import MonotonicLoop
+from workers.manager.placement import colocation
 
 log = get_logger(__name__)
 QUIET_SECONDS: Final = 30.0
@@ -54,10 +55,11 @@ class AutoRebalance(MonotonicLoop):
     async def reconcile(self) -> None:
         now, tx = self.clock.monotonic(), self.store.view()
         due = sorted(self.deadlines.take(now))
+        groups = colocation.Groups(tx)
         selected = [
             service
             for service in filter(None, map(tx.services.get, due))
-            if _is_enabled(service) and not rebalance.why_fixed(service)
+            if _is_enabled(service) and not rebalance.why_fixed(service, groups)
         ]
         try:
             response = await rebalance.rebalance(self.store, selected)

@@ -15,6 +15,7 @@ from swarmd.api import nodes, services, tasks
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies, node_loss, stopping
 from swarmd.api.protos.maintenance_pb2 import PlanRequest, PlanResponse, TaskChange
+from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, Store, WriteTx, by
@@ -24,12 +25,13 @@ from swarmd.store.tables import KIND_BY_NAME
 from workers.manager import slots
 from workers.manager.allocator.allocator import Allocator
 from workers.manager.ipam.address_pool import AddressPool
+from workers.manager.maintenance import separations
 from workers.manager.orchestrators import actions, replicated, restarts
 from workers.manager.orchestrators.decision import Action
 from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.moves import begin
 from workers.manager.orchestrators.restarts import shut_down
-from workers.manager.placement import local_data
+from workers.manager.placement import affinity, local_data
 from workers.manager.scheduler.scheduler import Scheduler
 
 _KINDS: Final = ("cluster", "node", "service", "task", "network", "volume", "pin", "data")
@@ -93,11 +95,16 @@ async def forecast(
         await apply(store, [partial(_evict, task_id=t.id, now=now, rng=rng) for t in affected])
         if request.keeps_data:
             await apply(store, [partial(_pause, node_id=key) for key in request.drained_node_ids])
+        service_ids = sorted({task.service_id for task in affected} | set(request.replicas))
+        await apply(
+            store, [change for key in service_ids for change in _recall_rejections(tx, key)]
+        )
         await settle(store, clock, rng)
         changes = sorted(
             _compare(tx, before, request),
             key=lambda change: (change.service_name, change.slot, change.from_node_id),
         )
+        separations.explain(tx, changes)
         return PlanResponse(
             changes=changes,
             loses_quorum=_loses_quorum(tx, request),
@@ -169,6 +176,22 @@ def _evict(tx: WriteTx, task_id: str, now: float, rng: Random) -> None:
         begin(tx, task_id, [task_id], now, rng, stop=True)
 
 
+def _recall_rejections(tx: ReadTx, service_id: str) -> Iterator[Change]:
+    """Make a service's new tasks skip the nodes that would reject them again."""
+    service = tx.services.get(service_id)
+    if service is not None and (errors := affinity.rejecting_nodes(tx, service)):
+        for task in tx.tasks.find(by.service(service_id)):
+            if not task.node_id:
+                yield partial(_skip_nodes, task_id=task.id, errors=errors)
+
+
+def _skip_nodes(tx: WriteTx, task_id: str, errors: Mapping[str, str]) -> None:
+    task = tx.tasks.copy(task_id)
+    TaskLabel.SKIPPED_NODES.write(task, frozenset(errors) - {TaskLabel.PREVIOUS_NODE.read(task)})
+    TaskLabel.REJECTION.write(task, errors[min(errors)])
+    tx.tasks.update(task)
+
+
 def _exit(tx: WriteTx, task_id: str) -> None:
     task = tx.tasks.get(task_id)
     if task is not None and tasks.is_assigned(task) and not _is_lost(tx, task):
@@ -219,7 +242,7 @@ def _compare(
                 continue
         elif tasks.is_assigned(new) and not _is_lost(tx, new):
             action = _Action.START if old is None else _Action.MOVE
-            reason = local_data.left_behind(tx, new)
+            reason = local_data.left_behind(tx, new) or _unverified_directory(tx, new)
         else:
             action, reason = _Action.UNAVAILABLE, new.status.err or _why_unavailable(tx, new)
         is_placed = new is not None and action in (_Action.START, _Action.MOVE)
@@ -264,6 +287,15 @@ def _without_task(
     if stored is None or stored.desired_state == api.TaskState.REMOVE:
         return _Action.STOP, "the service is scaled down"
     return _Action.UNAVAILABLE, "its restart policy does not allow a replacement"
+
+
+def _unverified_directory(tx: ReadTx, task: api.Task) -> str:
+    """Return a notice if a host process needs a directory on a node on which it has never run."""
+    directory = task.spec.container.dir
+    if not tasks.is_host_process(task) or not directory.startswith("/") or directory == "/":
+        return ""
+    peers = tx.tasks.find(by.all_of(by.node(task.node_id), by.service(task.service_id)))
+    return "" if any(map(tasks.has_started, peers)) else f"it needs {directory} on the new node"
 
 
 def _why_unavailable(tx: ReadTx, task: api.Task) -> str:

@@ -21,9 +21,10 @@ from swarmd.api.protos.maintenance_pb2 import RebalanceResponse, TaskChange
 from swarmd.api.scheduling.engines import engine_of
 from swarmd.concurrency import iter_cooperatively
 from swarmd.store import ReadTx, Store, WriteTx
+from workers.manager.maintenance import separations
 from workers.manager.orchestrators import move_plan
 from workers.manager.orchestrators.moves import request
-from workers.manager.placement import affinity, constraints, local_data
+from workers.manager.placement import affinity, colocation, constraints, local_data
 from workers.manager.placement.dirty import is_dirty
 from workers.manager.scheduler.explain_api import Snapshot
 from workers.manager.scheduler.filters import filters_for
@@ -37,7 +38,7 @@ LIMIT_REACHED: Final = f"only the first {MAX_MOVES} moves are planned"
 _Branch = tuple[str, ...]
 
 
-def why_fixed(service: api.Service) -> str:
+def why_fixed(service: api.Service, groups: colocation.Groups) -> str:
     """Return why the service's tasks are never rebalanced, or ""."""
     if not services.is_replicated(service):
         return "it is not a replicated service"
@@ -47,6 +48,8 @@ def why_fixed(service: api.Service) -> str:
         return "its replicas stay with their local data"
     if defaults.restart_condition(service.spec.task) == api.RestartPolicy.RestartCondition.NONE:
         return "its restart condition is none"
+    if group := groups.of(service.id):
+        return group.describe(service.id)
     return ""
 
 
@@ -73,9 +76,10 @@ async def rebalance(
     """Plan the moves of the services and, unless this is a dry run, request them."""
     tx, response = store.view(), RebalanceResponse()
     node_set: NodeSet | None = None
+    groups = colocation.Groups(store.view())
     for service in sorted(selected, key=lambda service: service.spec.annotations.name):
         name = service.spec.annotations.name
-        if reason := why_fixed(service) or why_busy(tx, service):
+        if reason := why_fixed(service, groups) or why_busy(tx, service):
             response.skipped[name] = reason
             continue
         current = [task for slot in move_plan.wanted_slots(tx, service) for task in slot]
@@ -87,6 +91,7 @@ async def rebalance(
         if changes and not dry_run:
             changes = await _request_moves(store, service, changes)
         response.moves.extend(changes)
+    separations.explain(store.view(), response.moves)
     return response
 
 

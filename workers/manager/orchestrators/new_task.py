@@ -17,7 +17,7 @@ from swarmd.store import ReadTx, WriteTx, get_cluster
 from workers.manager import slots
 from workers.manager.orchestrators import start_order, versions
 from workers.manager.orchestrators.versions import Purpose
-from workers.manager.placement import affinity
+from workers.manager.placement import affinity, colocation
 from workers.manager.placement.dirty import is_dirty
 from workers.manager.task_order import MAX_SKEW_SECONDS
 
@@ -128,6 +128,7 @@ def put(tx: WriteTx, task: api.Task, service: api.Service) -> api.Task:
     if start_order.blocking_dependencies(tx, service, task):
         task.desired_state = api.TaskState.READY
     affinity.recall(tx, task)
+    colocation.mark(tx, task, service)
     stored = tx.tasks.create(task)
     # A task that keeps an older version may have ports or networks that the service has dropped.
     has_addresses = task.spec.networks or private_networks.is_private(task)

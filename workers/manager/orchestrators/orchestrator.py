@@ -17,6 +17,7 @@ from workers.manager.orchestrators.memory_restarts import MemoryRestarts
 from workers.manager.orchestrators.mover import Mover
 from workers.manager.orchestrators.pins import Pins
 from workers.manager.orchestrators.recorder import Recorder
+from workers.manager.orchestrators.regrouping import Regrouping
 from workers.manager.orchestrators.removals import Removals
 from workers.manager.orchestrators.replicated import Replicated
 from workers.manager.orchestrators.restart_governor import RestartGovernor
@@ -41,6 +42,7 @@ class Orchestrator:
             updater,
             MemoryRestarts(store, clock, rng),
             Mover(store, clock, rng),
+            Regrouping(store, clock, rng),
             Transfers(store, clock, rng),
             Replicated(store, clock, rng, updater),
             GlobalServices(store, clock, rng, updater),

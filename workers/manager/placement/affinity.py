@@ -35,6 +35,7 @@ from workers.manager.placement import (
 
 MAX_SKIPPED_NODES: Final = 16
 """The number of nodes that are skipped in a row before the restart policy applies."""
+_MAX_ERROR_CHARS: Final = 500
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +47,8 @@ class Affinity:
     skipped: frozenset[str] = frozenset()
     obstacle: str = ""
     """Why the task cannot be assigned to any node yet."""
+    cause: str = ""
+    """Why the task requires its node, unless that is its own pin or data."""
 
 
 NONE: Final = Affinity()
@@ -120,11 +123,37 @@ def resolve(tx: ReadTx, task: api.Task) -> Affinity:
         if node is not None and not nodes.is_drained(node) and fit.satisfies(task.spec, node):
             waits = pairs.awaits_engine(node, task) or bool(traits.local_data(task))
             return Affinity(node.id, pinned=waits)
-    if previous and traits.local_data(task):
-        return Affinity(hosts.node_for(tx, previous, task))  # even if the node is degraded
     skipped = TaskLabel.SKIPPED_NODES.read(task)
+    if skipped and _absent_node(tx, task) and not _has_other_node(tx, task.spec, skipped):
+        cause = f"every other node has rejected it: {TaskLabel.REJECTION.read(task)}"
+        return Affinity(previous, pinned=True, cause=cause.removesuffix(": "))
+    if previous and traits.local_data(task):  # even if the node is degraded
+        return Affinity(hosts.node_for(tx, previous, task), skipped=skipped)
     leaves = previous in skipped or _has_healthier_node(tx, task, previous, skipped)
     return Affinity("" if leaves else previous, skipped=skipped)
+
+
+def _absent_node(tx: ReadTx, task: api.Task) -> api.Node | None:
+    """Return the replica's previous node, if it could run the task but accepts none now."""
+    node = tx.nodes.get(TaskLabel.PREVIOUS_NODE.read(task))
+    if node is None or nodes.can_take_tasks(node) or not fit.satisfies(task.spec, node):
+        return None
+    return None if node.id in TaskLabel.SKIPPED_NODES.read(task) else node
+
+
+def rejecting_nodes(tx: ReadTx, service: api.Service) -> dict[str, str]:
+    """Return the error of each node that has rejected the spec, and has not started it since."""
+    found: dict[str, str] = {}
+    for task in sorted(tx.tasks.find(by.service(service.id)), key=tasks.created):
+        if task.spec == service.spec.task:
+            found |= dict.fromkeys(
+                TaskLabel.SKIPPED_NODES.read(task), TaskLabel.REJECTION.read(task)
+            )
+            if task.status.state == api.TaskState.REJECTED:
+                found[task.node_id] = task.status.err
+            elif tasks.has_started(task):
+                found.pop(task.node_id, None)
+    return found
 
 
 def _unfit_for_sharers(tx: ReadTx, task: api.Task) -> frozenset[str]:
@@ -194,6 +223,7 @@ def inherit(task: api.Task, previous: api.Task) -> None:
     if tasks.was_skipped(previous) and task.spec == previous.spec:
         skipped = TaskLabel.SKIPPED_NODES.read(previous) | {previous.node_id}
         TaskLabel.SKIPPED_NODES.write(task, skipped)
+        TaskLabel.REJECTION.write(task, previous.status.err[:_MAX_ERROR_CHARS])
 
 
 def last_node(task: api.Task) -> str:
@@ -211,13 +241,17 @@ def can_skip_node(tx: ReadTx, task: api.Task) -> bool:
     affinity = resolve(tx, task)
     if affinity.pinned or services.is_per_node(tx.services.get(task.service_id)):
         return False
-    if local_data.node_id(tx, task):
+    # A drained or paused node is worth waiting for. After a loss, the others are tried again.
+    absent = _absent_node(tx, task)
+    may_return = absent is not None and not nodes.is_active(absent) and absent.id != task.node_id
+    may_return = may_return and not TaskCondition.DISK_FULL.holds(task.status)
+    if local_data.node_id(tx, task) and not may_return:
         return False
     if not tasks.is_host_process(task) and traits.local_data(task):
         return False  # its volumes would stay behind
     if task.node_id in affinity.skipped or len(affinity.skipped) >= MAX_SKIPPED_NODES:
         return False
-    return _has_other_node(tx, task.spec, affinity.skipped | {task.node_id})
+    return may_return or _has_other_node(tx, task.spec, affinity.skipped | {task.node_id})
 
 
 def wait_message(tx: ReadTx, task: api.Task, *, delay_passed: bool = False) -> str:
@@ -255,11 +289,13 @@ def _is_tied_to(tx: ReadTx, service: api.Service, task: api.Task, node: api.Node
     return constrained and not _has_other_node(tx, spec, frozenset({node.id}))
 
 
-def pin_message(tx: ReadTx, task: api.Task, node_id: str, reason: str = "") -> str:
+def pin_message(tx: ReadTx, task: api.Task, node_id: str, reason: str = "", cause: str = "") -> str:
     """Explain why a pinned task waits and how to release it; `reason` is the scheduler's."""
     node, service = tx.nodes.get(node_id), tx.services.get(task.service_id)
     hostname = node_id if node is None else node.description.hostname or node_id
     reason = "removed" if node is None else nodes.why_unavailable(node) or reason
+    if cause:
+        return TaskCondition.PINNED.text(f"{hostname} ({reason}) because {cause}")
     if services.is_global(service):
         return TaskCondition.PINNED.text(f"{hostname} ({reason})")
     if pairs.awaits_engine(node, task):

@@ -31,7 +31,7 @@ from swarmd.api.tasks import impairment
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, Store, by
 from workers.manager.ipam.address_pool import count_used
-from workers.manager.placement import affinity
+from workers.manager.placement import affinity, colocation
 from workers.manager.scheduler import verdicts
 from workers.manager.scheduler.node_info import GroupKey, NodeInfo, group_key, is_desired
 from workers.manager.scheduler.node_set import NodeSet
@@ -54,7 +54,7 @@ class Snapshot:
     volumes: Sequence[api.Volume]
     pins: Mapping[str, str]  # node IDs, by affinity.pin_id
     full_networks: frozenset[str]
-    data: Mapping[str, affinity.Affinity]  # of the pending tasks that use a data directory, by ID
+    data: Mapping[str, affinity.Affinity]  # of the pending tasks with data or a group, by ID
 
     @classmethod
     def capture(cls, tx: ReadTx) -> Self:
@@ -68,6 +68,7 @@ class Snapshot:
             for network in tx.networks.find()
             if 0 < network_addresses.size(network) <= count_used(tx, network.id)
         )
+        groups = colocation.Groups(tx)
         return cls(
             tx.nodes.find(),
             tx.tasks.find(),
@@ -76,9 +77,9 @@ class Snapshot:
             pins,
             full_networks,
             {
-                task.id: _data_affinity(tx, task)
+                task.id: _required_affinity(groups, task)
                 for task in tx.tasks.find()
-                if _is_pending(task) and replica_data.used_by(task)
+                if _is_pending(task) and (replica_data.used_by(task) or groups.of(task.service_id))
             },
         )
 
@@ -230,10 +231,10 @@ def _shares(snapshot: Snapshot, info: NodeInfo) -> list[ExplainNodeResponse.Shar
     return ordered[:MAX_SHARES]
 
 
-def _data_affinity(tx: ReadTx, task: api.Task) -> affinity.Affinity:
+def _required_affinity(groups: colocation.Groups, task: api.Task) -> affinity.Affinity:
     if task.node_id and TaskCondition.DATA_WAIT.holds(task.status):
         return affinity.Affinity(task.node_id, pinned=True, obstacle=task.status.err)
-    return affinity.resolve(tx, task)
+    return groups.resolve(task)
 
 
 def _is_pending(task: api.Task) -> bool:

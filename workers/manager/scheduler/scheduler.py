@@ -22,7 +22,7 @@ from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated
 from swarmd.store.events import AnyChange
 from workers.manager.guard import Guard
 from workers.manager.ipam.address_pool import AddressPool, NoAddressError
-from workers.manager.placement import affinity, local_data
+from workers.manager.placement import affinity, colocation, local_data
 from workers.manager.scheduler import decisions
 from workers.manager.scheduler.backlog import Backlog
 from workers.manager.scheduler.data_waits import DataWaits
@@ -143,6 +143,8 @@ class Scheduler:
 
     def _decide(self) -> Iterator[Decision]:
         self._refresh_holds()
+        self._groups = colocation.Groups(self._store.view())
+        self._chosen_homes.clear()
         tried: set[str] = set()
         for task_id, ended in self._holds.successors():
             task = self._preassigned.get_if_due(task_id) or self._unassigned.get_if_due(task_id)
@@ -207,16 +209,35 @@ class Scheduler:
             self._followed.add(values.data_from)
         service = tx.services.get(group[0].service_id)
         is_tied = values.pin or values.data_from or affinity.has_pins(service)
+        companions = self._groups.of(group[0].service_id)
         for task in filter(is_desired, group):
             preference = (
                 affinity.resolve(tx, task) if is_tied or task.annotations.labels else affinity.NONE
             )
+            if companions is not None:
+                yield from self._place_with(companions, task, preference)
+                continue
             stays = preference.node_id or preference.obstacle
             placed = self._place_on_previous_node(tx, task, preference) if stays else None
             if placed is None:
                 movable[preference.skipped].append(task)
             else:
                 yield from self._to_decisions(placed, "")
+
+    def _place_with(
+        self, companions: colocation.Group, task: api.Task, own: affinity.Affinity
+    ) -> Iterator[Decision]:
+        """Place a task on the node of its group. The first task of a group chooses that node."""
+        key = companions.members[0].id
+        preference = companions.bind(task, own, self._chosen_homes.get(key, ""))
+        stays = preference.node_id or preference.obstacle
+        kept = self._place_on_previous_node(companions.tx, task, preference) if stays else None
+        for placed in [kept] if kept else self._place([task], preference.skipped):
+            if placed.assigned:
+                self._chosen_homes.setdefault(key, placed.assigned[0].node.id)
+            else:
+                self._followed.update(member.id for member in companions.members)
+            yield from self._to_decisions(placed, "" if kept else "no suitable node")
 
     def _place_on_previous_node(
         self, tx: ReadTx, task: api.Task, preference: affinity.Affinity
@@ -231,7 +252,9 @@ class Scheduler:
         if node is not None and (reason := _temporary_obstacle(tx, task, node)):
             return replace(placed, reason=reason)
         if preference.pinned:
-            reason = affinity.pin_message(tx, task, preference.node_id, placed.reason)
+            reason = affinity.pin_message(
+                tx, task, preference.node_id, placed.reason, preference.cause
+            )
             return replace(placed, reason=reason)
         if node is not None and (reason := self._waits.hold(tx, task, node.node, placed.reason)):
             return replace(placed, reason=reason)
@@ -275,7 +298,9 @@ class Scheduler:
         self._unassigned = Backlog()
         self._preassigned = Backlog()
         self._preassigned_ids: set[str] = set()  # tasks that were created for a specific node
-        self._followed: set[str] = set()  # replicas whose node a pending job may be waiting for
+        self._followed: set[str] = set()  # replicas and service IDs whose node a task waits for
+        self._groups = colocation.Groups(self._store.view())
+        self._chosen_homes: dict[str, str] = {}  # in this pass, by the ID of a group's first member
         self._out_of_addresses = False  # a node could not be attached to a task's network
         self._in_flight: set[str] = set()  # assigned, but the store event has not arrived yet
 
@@ -304,7 +329,7 @@ class Scheduler:
                     self._retry_all()
 
     def _affects_waiting_tasks(self, event: Any) -> bool:
-        if self._holds.has_service(event.object.id):
+        if self._holds.has_service(event.object.id) or event.object.id in self._followed:
             return True
         return isinstance(event, Updated) and _releases_pins(event)
 
@@ -348,7 +373,7 @@ class Scheduler:
             self._dequeue(task.id)
             self._in_flight.discard(task.id)
             self._nodes.add_task(task)
-            if self._followed and replica_data.name_of(task) in self._followed:
+            if self._followed and self._followed & {replica_data.name_of(task), task.service_id}:
                 self._retry_all()
         elif state == _PENDING and task.id not in self._in_flight:
             self._enqueue(task)

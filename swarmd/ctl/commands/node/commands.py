@@ -268,7 +268,12 @@ async def _describe_effect(control: Control, changed: api.Node, field: str) -> s
     wanted = [task for task in tasks if task.desired_state <= api.TaskState.RUNNING]
     others = [node for node in await list_all(control, "node") if node.id != changed.id]
     alone = not any(map(nodes.can_take_tasks, others))
-    return messages.describe_change(changed, field, wanted, alone=alone)
+    plan = []
+    if field == "availability" and nodes.is_drained(changed) and wanted and not alone:
+        from swarmd.ctl.commands.node import draining  # noqa: PLC0415 - deferred for startup time
+
+        plan = await draining.predict(control, changed)
+    return messages.describe_change(changed, field, wanted, alone=alone, plan=plan)
 
 
 async def _update(

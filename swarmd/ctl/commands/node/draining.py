@@ -1,16 +1,27 @@
-"""Waiting for a drain, for `swarmctl node drain --wait`."""
+"""Predicting a drain and waiting for it, for `swarmctl node drain`."""
 
 from collections.abc import Iterable, Sequence
 
 import click
+from grpc import aio
 
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.lifecycle import moves
+from swarmd.api.protos.maintenance_pb2 import PlanRequest, TaskChange
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_tasks
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.moves import follow
+
+
+async def predict(control: Control, node: api.Node) -> list[TaskChange]:
+    """Return the effects of draining a node, or none if the manager cannot predict them."""
+    try:
+        response = await control.maintenance.Plan(PlanRequest(drained_node_ids=[node.id]))
+    except aio.AioRpcError:
+        return []
+    return list(response.changes)
 
 
 async def list_leaving(control: Control, selected: Iterable[api.Node]) -> list[api.Task]:

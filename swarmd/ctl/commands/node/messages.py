@@ -1,17 +1,29 @@
 """Messages that explain the effect of changing a node."""
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from swarmd import api
 from swarmd.api import defaults
 from swarmd.api.display.words import counted
 from swarmd.api.tasks import is_pinned
 from swarmd.ctl.client.resolve import display_name
+from swarmd.ctl.output.table import printable
+
+if TYPE_CHECKING:
+    from swarmd.api.protos.maintenance_pb2 import TaskChange
 
 _Availability = api.NodeSpec.Availability
 
 
-def describe_change(node: api.Node, field: str, wanted: Sequence[api.Task], *, alone: bool) -> str:
+def describe_change(
+    node: api.Node,
+    field: str,
+    wanted: Sequence[api.Task],
+    *,
+    alone: bool,
+    plan: Sequence["TaskChange"] = (),
+) -> str:
     """Describe an availability or role change. `alone` means that no other node accepts tasks."""
     name = display_name(node)
     if field == "desired_role":
@@ -31,10 +43,16 @@ def describe_change(node: api.Node, field: str, wanted: Sequence[api.Task], *, a
             f"{name} is drained: {tasks} will stop, and no other node is available."
             f" To undo this, run swarmctl node activate {name}"
         )
-    moving = sum(map(_can_move, wanted))
+    staying = {change.task_id for change in plan if change.action == change.UNAVAILABLE}
+    moving = sum(_can_move(task) and task.id not in staying for task in wanted)
     counts = {"will move to other nodes": moving, "cannot move and will stop": len(wanted) - moving}
     effects = (f"{counted(count, 'task')} {effect}" for effect, count in counts.items() if count)
-    return f"{name} is drained: {'; '.join(effects)}"
+    warnings = dict.fromkeys(
+        printable(f"Warning: moving {change.service_name}: {change.reason}")
+        for change in plan
+        if change.action == change.MOVE and change.reason
+    )
+    return "\n".join([f"{name} is drained: {'; '.join(effects)}", *warnings])
 
 
 def _can_move(task: api.Task) -> bool:

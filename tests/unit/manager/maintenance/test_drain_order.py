@@ -7,6 +7,7 @@ from swarmd.api.protos.maintenance_pb2 import PlanRequest
 from tests.unit.manager.control_plane import Condition, State, job, service
 from tests.unit.manager.maintenance.cluster import START_FIRST, STOP_FIRST, web
 
+SPREAD = {"max_replicas": 9}  # otherwise, a host process stays with its dependencies
 PIN = {"swarmd.pin": "true"}
 
 
@@ -44,7 +45,7 @@ def stop_order(plane):
 @pytest.mark.parametrize("kind", ["pinned", "constrained", "never restarted", "no room", "global"])
 async def test_database_runs_until_its_clients_have_moved(plane, kind, order):
     db = await plane.deploy(database(kind))
-    client = await plane.deploy(web(order, labels=needs("db")))
+    client = await plane.deploy(web(order, labels=needs("db"), placement=SPREAD))
     before = plane.running(db)
     await drain(plane, State.STARTING)
     await plane.start_leader()
@@ -64,10 +65,18 @@ async def test_pinned_tasks_stop_in_reverse_order_even_if_a_move_is_stuck(plane,
     await plane.deploy(service(labels=PIN | short))
     await plane.deploy(service("proxy", labels=needs("db"), replicas=0))
     await plane.deploy(service("queue", labels=PIN | short | needs("proxy")))
-    await plane.deploy(web(order, labels=short | needs("queue")))
+    await plane.deploy(web(order, labels=short | needs("queue"), placement=SPREAD))
     await drain(plane, state)
     await plane.wait(60)
     assert stop_order(plane)[-2:] == ["queue", "db"]  # the reaper may have deleted web's task
+
+
+async def test_clients_at_localhost_stop_before_their_database(plane):
+    await plane.deploy(service(labels=PIN))
+    client = await plane.deploy(web(labels=needs("db"), replicas=3))
+    await drain(plane, State.RUNNING)
+    await plane.wait(20)
+    assert (stop_order(plane)[-1], plane.serving(client)) == ("db", [])
 
 
 async def test_job_holds_its_database_until_the_timeout(plane):
@@ -97,7 +106,7 @@ async def test_each_finished_move_restarts_the_timeout(plane):
 async def test_plan_names_direct_and_indirect_dependents(plane, labels, expected):
     await plane.deploy(service(labels=labels))
     await plane.connect("b")
-    await plane.deploy(web(labels=needs("db")))
+    await plane.deploy(web(labels=needs("db"), placement=SPREAD))
     await plane.deploy(service("proxy", labels=needs("web")))
     await plane.deploy(service("idle", labels=needs("db"), replicas=0))
     await plane.deploy(service("unrelated"))
