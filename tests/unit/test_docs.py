@@ -101,5 +101,6 @@ def test_command_reference_includes_simulation_flags_and_aliases():
 
 def test_first_pages_need_only_swarmd_and_no_cluster_terms():
     guide = (ROOT / "docs/getting-started/one-server.md").read_text()
+    guide = guide.partition("## From one server to three")[0]
     example = (ROOT / "README.md").read_text().partition("![")[0]
     assert re.findall(r"(?i)\b(?:swarmctl|task|slot|node)", guide + example) == []

@@ -13,8 +13,9 @@ x-app: &app
   user: www-data
   environment:
     GREETING: Welcome
+    REDIS_HOST: localhost
     PYTHONUNBUFFERED: "1"         # write output to the log at once
-  depends_on: {redis: {condition: service_healthy}}
+  depends_on: {redis: {condition: service_healthy}}    # also keeps them on the server of Redis
 
 services:
   redis:

@@ -143,7 +143,7 @@ class TestShop:
         assert server.check(processes) == running
 
     def test_every_section_was_run(self, server):
-        assert ONE_SERVER.unread | GUIDE.unread == set()
+        assert ONE_SERVER.unread | GUIDE.unread <= {"From one server to three"}  # in growth.py
 
 
 class TestWebApp:

@@ -8,10 +8,12 @@ import redis
 import rq
 
 VERSION = 1
-REDIS_PASSWORD = os.environ.get("REDIS_PASSWORD")  # `rq worker --config shop` reads this too
+# `rq worker --config shop` reads these too.
+REDIS_HOST = os.environ.get("REDIS_HOST", "localhost")
+REDIS_PASSWORD = os.environ.get("REDIS_PASSWORD")
 
 app = flask.Flask(__name__)
-db = redis.Redis(password=REDIS_PASSWORD)
+db = redis.Redis(host=REDIS_HOST, password=REDIS_PASSWORD)
 queue = rq.Queue(connection=db)
 
 
