@@ -48,7 +48,6 @@ def test_unsafe_reboots_are_refused(cloud, servers):
 
 def test_only_server_reboots_after_a_confirmation(cloud, servers):
     output, rebooted = run_with_reboots(cloud, servers, f"echo y | {PATCH}")
-    print(output)
     assert "down during the reboot: shop_db.1, shop_web.1, shop_web.2" in output
     assert rebooted == ["node1"]
     assert "book" in cloud.client.check(request(ADDRESSES[0]))
@@ -62,13 +61,12 @@ def test_two_commands_make_three_managers(cloud, servers):
     """)
     for address in ADDRESSES[1:]:
         add = f"swarmctl node add ssh://root@{address} --manager --package {NEW_PACKAGE}"
-        print(cloud.client.check(add))
+        cloud.client.check(add)
     cloud.client.check(f"{HAS_THREE_MANAGERS}; swarmctl service rebalance shop_web")
 
 
 def test_plan_names_the_replicas_that_will_be_down(cloud):
     output = cloud.client.check(DRY_RUN)
-    print(output)
     heading, *_, affected = PLAN.splitlines()
     assert output.startswith(heading)
     assert f"down during the reboot: files.1, shop_db.1\n{affected}" in output
@@ -86,11 +84,10 @@ def test_reboots_fail_no_request_and_resume_after_a_killed_client(cloud, servers
         client.wait("grep draining /run/roll.log", 60)
         first.wait(f"{CURL} localhost/swarmd-health 2>&1 | grep 503", 60)
         first.wait_for_halt()
-        print(client.check(f"{kill}; cat /run/roll.log"))
+        client.check(kill)
         cloud.finish_reboot(first)
         client.wait("swarmctl node ls | grep rebooting", 60)
         output, rebooted = run_with_reboots(cloud, servers, command)
-        print(output)
 
     assert sorted(rebooted) == sorted(order[1:])
     assert "Rebooted 3 nodes" in output

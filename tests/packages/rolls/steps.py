@@ -76,7 +76,6 @@ def no_failed_requests(cloud, path, expected):
         cloud.client.check("rm /run/sending")
     cloud.client.wait("grep -x end /run/responses")
     *responses, _ = cloud.client.check("cat /run/responses").splitlines()
-    print(f"{len(responses)} requests")  # noqa: T201 - shown with -s
     assert responses
     failures = [line for line in responses if expected not in line]
     assert not failures, failures
@@ -104,6 +103,5 @@ def start_roll(cloud, command):
 
 def refusal(system, command):
     status, output = system.run(command)
-    print(output)
     assert status == 1, output
     return output

@@ -77,7 +77,6 @@ def test_old_managers_are_not_rebooted(cloud):
 def test_upgrade_restarts_no_task(cloud, servers):
     with same_tasks(servers), no_failed_requests(cloud, "/", "book"):
         output = cloud.client.check(SWITCH.replace(PACKAGE, NEW_PACKAGE))
-        print(output)
     assert output.count(f"{OLD_VERSION} to {__version__}, admin@") == 3
     assert cloud.client.check(VERSIONS).split() == [__version__] * 3
 
@@ -92,7 +91,6 @@ def test_command_outlives_its_client_and_runs_once(cloud, servers):
         server.check("touch /go")
 
     output = cloud.client.check(command)
-    print(output)
     assert output.count("| ran") == 2
     assert [server.check("cat /runs") for server in servers] == ["ran"] * 3
 
@@ -146,6 +144,6 @@ def test_downgrade_on_a_manager_names_the_new_settings_first(cloud, servers):
 
     node1.check("swarmctl service stop notes")
     with same_tasks(servers):
-        print(node1.check(downgrade))
+        node1.check(downgrade)
     assert node1.check(VERSIONS).split() == [OLD_VERSION] * 3
     assert all("book" in cloud.client.check(request(address)) for address in ADDRESSES)

@@ -149,6 +149,7 @@ def _edit_node(tx: WriteTx, node_id: str, request: PlanRequest) -> None:
 def _pause(tx: WriteTx, node_id: str) -> None:
     node = tx.nodes.copy(node_id)
     node.spec.availability = api.NodeSpec.Availability.PAUSE
+    node.spec.annotations.labels[nodes.REBOOTING] = ""
     tx.nodes.update(node)
 
 

@@ -25,9 +25,14 @@ def observe(
         tx.nodes.get(task.node_id),
         slot,
         affinity.wait_message(tx, task, delay_passed=delay_passed),
-        any(is_draining(other, tx.nodes.get(other.node_id)) for other in slots.desired(slot)),
+        any(_must_leave(tx, other, task) for other in slots.desired(slot)),
         drain_order.is_global_dependency(tx, task, service),
     )
+
+
+def _must_leave(tx: ReadTx, old: api.Task, ended: api.Task) -> bool:
+    node = tx.nodes.get(old.node_id)
+    return is_draining(old, node) or (nodes.is_rebooting(node) and tasks.was_skipped(ended))
 
 
 def apply(

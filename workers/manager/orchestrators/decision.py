@@ -49,7 +49,7 @@ class Situation:
     wait_message: str = ""
     """Why the task waits for a node that is down. See `affinity.wait_message`."""
     is_slot_draining: bool = False
-    """Whether a task of the slot still runs on a drained node."""
+    """Whether a task of the slot still runs on a drained node, or a roll has a node to try."""
     is_global_dependency: bool = False
     """See `drain_order.is_global_dependency`."""
 

@@ -241,9 +241,10 @@ def can_skip_node(tx: ReadTx, task: api.Task) -> bool:
     affinity = resolve(tx, task)
     if affinity.pinned or services.is_per_node(tx.services.get(task.service_id)):
         return False
-    # A drained or paused node is worth waiting for. After a loss, the others are tried again.
+    # A node in maintenance is worth waiting for. After a loss, the others are tried again.
     absent = _absent_node(tx, task)
-    may_return = absent is not None and not nodes.is_active(absent) and absent.id != task.node_id
+    is_planned = nodes.is_paused(absent) or nodes.is_in_maintenance(absent)
+    may_return = absent is not None and is_planned and absent.id != task.node_id
     may_return = may_return and not TaskCondition.DISK_FULL.holds(task.status)
     if local_data.node_id(tx, task) and not may_return:
         return False

@@ -100,6 +100,8 @@ class Group:
         if task.node_id:
             return "" if self._is_leaving(task) else task.node_id
         node = self.tx.nodes.get(TaskLabel.PREVIOUS_NODE.read(task))
+        if node is not None and nodes.is_rebooting(node) and not nodes.is_drained(node):
+            return node.id  # a move could fail halfway, and would also interrupt the group
         if node is None or TaskLabel.MOVED_FROM.is_set(task) or not nodes.can_take_tasks(node):
             return ""
         return node.id

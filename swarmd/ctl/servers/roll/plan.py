@@ -100,4 +100,9 @@ def _effects(response: PlanResponse, service_ids: Collection[str]) -> Iterator[s
         "down during the reboot": names(TaskChange.UNAVAILABLE, TaskChange.STOP),
         "affected": [item.service_name for item in response.affected],
     }
-    return (f"{title}: {', '.join(items)}" for title, items in groups.items() if items)
+    yield from (f"{title}: {', '.join(items)}" for title, items in groups.items() if items)
+    yield from dict.fromkeys(
+        f"note on {item.service_name}: {item.reason}"
+        for item in response.changes
+        if item.action == TaskChange.MOVE and item.reason
+    )

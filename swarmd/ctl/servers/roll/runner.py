@@ -18,7 +18,7 @@ from swarmd.api.display.words import counted
 from swarmd.concurrency import background, time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all
-from swarmd.ctl.output.table import printable
+from swarmd.ctl.output.table import printable, printable_text
 from swarmd.ctl.rollout.moves import follow_changes
 from swarmd.ctl.servers.logins import Logins
 from swarmd.ctl.servers.roll import checks, draining, health, plan
@@ -148,7 +148,10 @@ class _Runner:
         request = partial(draining.request_rebalance, self._control, self._position.moved)
         if changes := await retry(request, seconds):
             click.echo(f"Rebalancing {counted(len(changes), 'replica')}", err=True)
-            await follow_changes(self._control, changes, seconds, quiet=True)
+            try:
+                await follow_changes(self._control, changes, seconds, quiet=True)
+            except SwarmError as error:  # a cancelled move leaves its replica running
+                click.echo(printable_text(f"Warning: {error}"), err=True)
         await wait_until_clear(self._find_worsened, seconds)
 
     async def _give_up(self) -> None:

@@ -22,6 +22,10 @@ from swarmd.ctl.servers.roll.position import Lock, Step
 from swarmd.ctl.servers.waiting import listed, report, retry, wait_until_clear
 from swarmd.errors import FailedPreconditionError, SwarmError
 
+_STAYS: Final = (
+    "A replica that is pinned, or that every other node has rejected, stays in place\n"
+    "in the next run, and is down during the reboot."
+)
 _STABLE_SECONDS: Final = 5.0
 _BALANCER_SECONDS: Final = 10.0  # for a load balancer to notice that /swarmd-health fails
 
@@ -85,7 +89,10 @@ class Turn:
             report(f"moving {counted(len(changes), 'replica')}")
             position.moved = sorted({*position.moved, *(item.service_id for item in changes)})
             await self._advance(position.step)
-            await follow_changes(self.control, changes, seconds, quiet=True)
+            try:
+                await follow_changes(self.control, changes, seconds, quiet=True)
+            except SwarmError as error:
+                raise SwarmError(f"{error}\n{_STAYS}") from error
         unfinished = partial(draining.unfinished_tasks, self.control, self.node.id)
         await wait_until_clear(unfinished, seconds)
         await self._request(draining.unpause)
