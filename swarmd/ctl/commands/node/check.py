@@ -187,10 +187,13 @@ async def check(control: Control, image: str, timeout_seconds: float) -> int:
 async def check_connectivity(
     control: Control,
     ready: Sequence[api.Node],
-    image: str = _IMAGE,
+    image: str = "",
     timeout_seconds: float = _TIMEOUT_SECONDS,
 ) -> int:
-    """Test these nodes, print the results, and return an exit status."""
+    """Test these nodes, print the results, and return an exit status.
+
+    Without an image, the probes are host processes where possible, which need no registry.
+    """
     by_driver = {
         driver: nodes
         for driver in (OVERLAY, NODES)
@@ -250,13 +253,13 @@ async def _report_delays(
                 click.echo(line, err=True)
 
 
-def _runs_containers(node: api.Node, driver: str) -> bool:
-    """Return whether the node can run containers on networks with this driver.
+def _uses_container(node: api.Node, driver: str, image: str) -> bool:
+    """Return whether the node's probe for networks with this driver is a container.
 
     Only swarmd nodes advertise an Engine plugin. Docker Engine nodes can always run containers.
     """
     engines = {plugin.name for plugin in node.description.engine.plugins if plugin.type == "Engine"}
-    return driver == OVERLAY or "docker" in engines
+    return driver == OVERLAY or ("docker" in engines if image else engines == {"docker"})
 
 
 async def _check_nodes(
@@ -320,7 +323,8 @@ def _probe_specs(
 ) -> Iterator[api.ServiceSpec]:
     """Yield a global service for the nodes that run containers, and one for the other nodes."""
     names = {
-        node.id: prefix if _runs_containers(node, driver) else f"{prefix}-host" for node in nodes
+        node.id: prefix if _uses_container(node, driver, image) else f"{prefix}-host"
+        for node in nodes
     }
     services = sorted(set(names.values()))
     for name in services:
@@ -334,7 +338,7 @@ def _probe_specs(
         container = spec.task.container
         container.stop_grace_period.FromSeconds(1)
         if name == prefix:
-            container.image = image
+            container.image = image or _IMAGE
             container.command.extend(["sh", "-c", _SCRIPT, "probe", *services])
         else:
             container.image = "host"

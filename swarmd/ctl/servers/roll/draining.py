@@ -67,10 +67,15 @@ async def request_moves(
     control: Control, node_id: str, service_ids: Collection[str]
 ) -> list[TaskChange]:
     """Start to move the node's replicas of these services, except for those that must stay."""
+    running = {
+        task.id
+        for task in await list_tasks(control, node_ids=[node_id])
+        if tasks.is_running(task) and task.service_id in service_ids
+    }
     changes = [
         change
         for change in (await predict(control, node_id)).changes
-        if change.action == TaskChange.MOVE and change.service_id in service_ids
+        if change.action == TaskChange.MOVE and change.task_id in running
     ]
     for change in changes:
         await control.maintenance.ReplaceTasks(ReplaceTasksRequest(task_ids=[change.task_id]))

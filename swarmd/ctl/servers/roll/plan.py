@@ -54,6 +54,7 @@ async def show(
 ) -> None:
     """Print the steps, each node with the replicas that will be down, and the exceptions."""
     states = await health.read_services(control)
+    expected = position.running | health.count_working(states)
     show_line(f"Plan for {counted(len(targets), 'node')}: {', '.join(_steps(job))}")
     for number, (node, server) in enumerate(targets, 1):
         role = "manager" if nodes.is_manager(node) else "worker"
@@ -62,7 +63,7 @@ async def show(
         show_line(f"{number}. {display_name(node)} ({role}, {versions}, {server.shell.label})", 2)
         if job.reboot:
             response = await draining.predict(control, node.id)
-            for line in _effects(response, {item.service_id for item in states}):
+            for line in _effects(response, expected):
                 show_line(line, 5)
     if not job.reboot:
         show_line("No node is drained, and swarmd stops no replica.")
@@ -70,7 +71,6 @@ async def show(
         reason = "it is already done" if node.id in position.finished else health.why_skipped(node)
         if reason:
             show_line(f"{display_name(node)} is skipped: {reason}.")
-    expected = position.running or health.count_working(states)
     for item in states:
         if item.has_problem and item.service_id not in expected:
             show_line(f"{item.name} is already {item.state}, so the roll does not wait for it.")

@@ -107,7 +107,7 @@ class _Runner:
             raise
         except asyncio.CancelledError:
             await self._give_up()
-            click.echo(printable(f"\nThe roll stopped {self._place}. {_RESUME}"), err=True)
+            click.echo(printable(f"The roll stopped {self._place}. {_RESUME}"), err=True)
             raise
         except (SwarmError, aio.AioRpcError) as error:
             await self._give_up()
