@@ -365,6 +365,7 @@ def test_bridge_recreated_by_engine_is_removed_if_unused(nodes, front):
     docker("create", "--rm", f"--network={network}", "busybox", "true")  # removed on engine restart
     ctl(manager, "service", "rm", "here", "there")
     wait(lambda: not bridges(worker), "bridge removal")
+    wait(lambda: not docker("ps", "-aq", "--filter=name=there").strip(), "container removal")
     worker.engine.stop()
     worker.engine.start()
     wait(lambda: network not in docker("network", "ls"), "Docker network removal")
