@@ -1,6 +1,7 @@
 """The zygote, and supervisord's use of it."""
 
 import os
+import socket
 import subprocess
 
 import psutil
@@ -16,7 +17,12 @@ pytestmark = pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning
 def test_zygote_imports_few_modules():
     python, *arguments = spawner.COMMAND
     command = [python, "-Ximporttime", *arguments]
-    imports = subprocess.run(command, input="", capture_output=True, text=True, check=False).stderr
+    ours, theirs = socket.socketpair()
+    ours.shutdown(socket.SHUT_WR)
+    with ours, theirs:
+        imports = subprocess.check_output(
+            command, stdin=theirs, stderr=subprocess.STDOUT, text=True
+        )
     modules = {line.split()[-1] for line in imports.splitlines() if line.startswith("import time")}
     assert zygote.__name__ in modules
     assert not modules & {"asyncio", "dataclasses", "json", "logging", "pathlib", "site"}
