@@ -108,14 +108,14 @@ class Reclaimer:
                 async with background(self._watch(directories, exhausted)):
                     return await write()
             except ArtifactError as error:
-                await self._sample(directories, exhausted)
+                at_failure = await self._sample(directories, exhausted)
                 if undo is not None:
                     await undo()
                 if isinstance(error, NoSpaceError) and not exhausted:
                     exhausted.add("space")
                 spaces = before.items() if exhausted and retries else ()
                 gains = [await self._enlarge(path, space.free, exhausted) for path, space in spaces]
-                if not any(gains):
+                if not (any(gains) or (retries and await _was_relieved(before, at_failure))):
                     raise
             retries -= 1
             log.info("retrying after freeing disk space", extra=fields(path=directories[0]))
@@ -125,10 +125,14 @@ class Reclaimer:
             await self._sample(directories, exhausted)
             await self._clock.sleep(_SAMPLE_SECONDS)
 
-    async def _sample(self, directories: Sequence[Path], exhausted: set[str]) -> None:
-        for directory, space in (await _measure(directories)).items():
+    async def _sample(
+        self, directories: Sequence[Path], exhausted: set[str]
+    ) -> dict[Path, DiskSpace]:
+        spaces = await _measure(directories)
+        for directory, space in spaces.items():
             self.observe(directory, space)
             exhausted.update(space.lacks(RESERVED))
+        return spaces
 
     async def _enlarge(self, directory: Path, before: Room, exhausted: set[str]) -> bool:
         """Free more than a failed write had, and return whether that has succeeded."""
@@ -153,6 +157,14 @@ class Reclaimer:
                 extra = fields(path=shortage.directory, reason=error)
                 log.warning("cannot free disk space", extra=extra)
                 return False
+
+
+async def _was_relieved(before: dict[Path, DiskSpace], at_failure: dict[Path, DiskSpace]) -> bool:
+    """Return whether a deletion during a failed write may have hidden that the space ran out."""
+    return any(
+        set(at_failure[path].lacks(now.target)) - set(now.lacks(before[path].free + _MIN_GAIN))
+        for path, now in (await _measure(list(before.keys() & at_failure.keys()))).items()
+    )
 
 
 async def _measure(directories: Sequence[Path]) -> dict[Path, DiskSpace]:
