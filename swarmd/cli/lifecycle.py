@@ -5,6 +5,7 @@ import functools
 import os
 import re
 import signal
+import subprocess
 import sys
 import threading
 import time
@@ -25,6 +26,8 @@ from swarmd.cli.preflight import warn
 from swarmd.cli.systemd import UNIT, find_unit, start_unit
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.ipc.shutdown import request_shutdown
+from swarmd.launcher import python_command
+from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir, supervisord_socket
 from swarmd.state.supervisord_files import relocated_conf
 from swarmd.supervision.exits import last_error
@@ -35,6 +38,7 @@ _POLL_SECONDS: Final = 0.05
 _EXIT_SECONDS: Final = 10.0
 _TRACEBACK_LINES: Final = 60
 _EXITED_STATES: Final = frozenset({"FATAL", "EXITED", "STOPPED", "UNKNOWN", "BACKOFF"})
+_STOP_IN_ORDER: Final = "workers.agent.executors.supervisor.holders"
 _TASK_NAME: Final = re.compile(r"\w+\.[0-9a-z]{25}")  # SLOT.ID
 
 
@@ -245,7 +249,14 @@ def count_tasks(state_dir: StateDir) -> int:
 
 def stop_tasks(state_dir: StateDir, deadline: float) -> None:
     """Stop the remaining host processes, each with its grace period."""
+    if count_tasks(state_dir) or _has_lost_supervisord(state_dir):
+        # If this fails, as in a damaged installation, the tasks still stop below, in no order.
+        command = python_command(_STOP_IN_ORDER, str(state_dir.root))
+        quiet = subprocess.DEVNULL  # It continues after a timeout, and must not hold a pipe open.
+        _call_with_deadline(deadline, lambda: subprocess.call(command, stdout=quiet, stderr=quiet))  # noqa: S603
     for supervisord in sv.supervisords(state_dir):
+        if supervisord.task_ids is not None:
+            continue
         try:
             _call_with_deadline(
                 deadline, functools.partial(supervisord.call, "swarmd.stopAllTasks")
@@ -254,6 +265,15 @@ def stop_tasks(state_dir: StateDir, deadline: float) -> None:
             message = f"the supervisord at {supervisord.socket_path} cannot stop tasks: {fault}"
             raise UnavailableError(message) from fault
     _wait(lambda: count_tasks(state_dir) == 0, deadline, "tasks have not stopped")
+
+
+def _has_lost_supervisord(state_dir: StateDir) -> bool:
+    """Return whether a supervisord was killed or lost its socket, so that processes may remain."""
+    return any(
+        (path.exists() or path.with_suffix(".pid").exists())
+        and not sv.Supervisord(path).is_responding()
+        for path in supervisords.sockets(state_dir)
+    )
 
 
 def _call_with_deadline(deadline: float, call: Callable[[], Any]) -> None:
@@ -293,7 +313,7 @@ def stop_supervisords(state_dir: StateDir, deadline: float) -> None:
 
 def _is_own_conf(conf: Path, state_dir: StateDir) -> bool:
     copies = map(relocated_conf, (state_dir.root, state_dir.supervisor))
-    return state_dir.root in conf.parents or conf in copies
+    return conf.parent.resolve().is_relative_to(state_dir.root.resolve()) or conf in copies
 
 
 def _unit_is_active(state_dir: StateDir) -> bool:

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from swarmd.cli.node_report import NodeReport, describe_stale_node
 from swarmd.errors import ExitStatus
+from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir, supervisord_socket
 from swarmd.system import disks
 from swarmd.system.file_limits import exhausted_file_limit
@@ -35,7 +36,7 @@ def check(report: NodeReport, state_dir: StateDir) -> tuple[str, str]:
 
 
 def has_supervisord(state_dir: StateDir) -> bool:
-    return supervisord_socket(state_dir.root).exists() or state_dir.own_supervisord_socket.exists()
+    return any(path.exists() for path in supervisords.sockets(state_dir))
 
 
 def exit_status(state: str) -> ExitStatus:
@@ -71,7 +72,7 @@ def _check_supervisord(report: NodeReport, state_dir: StateDir) -> str:
         return ""
     from swarmd.cli import supervisord as sv  # noqa: PLC0415 - loads supervisor
 
-    pid = sv.supervisord_pid(state_dir)
+    pid = supervisords.find_pid(state_dir.root)
     return sv.unreachable_message(pid, supervisord_socket(state_dir.root)) if pid else ""
 
 
@@ -109,7 +110,7 @@ def _check_disk(state_dir: StateDir) -> str:
 
 def stall_error(state_dir: StateDir) -> str:
     """Return an error if a supervisord accepts connections but does not answer."""
-    for path in (supervisord_socket(state_dir.root), state_dir.own_supervisord_socket):
+    for path in supervisords.sockets(state_dir):
         with socket.socket(socket.AF_UNIX) as probe, contextlib.suppress(OSError):
             probe.settimeout(_STALL_SECONDS)
             try:

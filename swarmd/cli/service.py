@@ -30,6 +30,7 @@ from swarmd.cli.time_limits import shutdown_deadline
 from swarmd.config import NodeConfig
 from swarmd.errors import ExitStatus
 from swarmd.ipc.messages import MANAGER
+from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir, make_private, remove_file, supervisord_socket
 
 
@@ -183,7 +184,7 @@ def _warn_about_other_config(config: Path | None, node_context: click.Context) -
 
 
 def _restart_error(report: NodeReport, state_dir: StateDir) -> str:
-    if pid := sv.supervisord_pid(state_dir):
+    if pid := supervisords.find_pid(state_dir.root):
         return sv.unreachable_message(pid, supervisord_socket(state_dir.root))
     if report.pid:
         starter = report.facts.get("supervisord") or "a terminal or another program"

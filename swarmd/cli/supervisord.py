@@ -46,6 +46,8 @@ from swarmd.state.state_dir import (
     update_file,
     usual_supervisord_socket,
 )
+from swarmd.state.supervisords import UNIX, find_pid, is_own, own_sockets, sockets
+from swarmd.state.task_dirs import TaskDirs
 from swarmd.system.escaping import supervisor_value
 
 _BOOT_SECONDS: Final = 15.0
@@ -136,6 +138,8 @@ class Supervisord:
     socket_path: Path
     name: str = PROGRAM
     """The program name of swarmd in this supervisord."""
+    task_ids: set[str] | None = None
+    """This node's tasks, if the supervisord is the operator's and also has other programs."""
 
     def is_responding(self) -> bool:
         """Return whether supervisord is running, with or without the swarmd plugin."""
@@ -192,6 +196,8 @@ class Supervisord:
             if fault.faultCode != Faults.UNKNOWN_METHOD:
                 raise
             infos = self.call("supervisor.getAllProcessInfo")  # an older plugin hides no tasks
+        if self.task_ids is not None:
+            return [info for info in infos if info["name"].rpartition(".")[2] in self.task_ids]
         return [info for info in infos if info["name"] != PROGRAM]
 
     def task_details(self) -> dict[str, dict[str, Any]]:
@@ -228,10 +234,9 @@ def find_supervisord(state_dir: StateDir, facts: Mapping[str, Any]) -> Superviso
     `facts` is the node's report. It may name the operator's own supervisord, which also runs
     unrelated programs.
     """
-    url, default_socket = str(facts.get("supervisord", "")), supervisord_socket(state_dir.root)
-    path = Path(url.removeprefix("unix://"))
-    own_sockets = (default_socket.resolve(), state_dir.own_supervisord_socket.resolve())
-    if url.startswith("unix://") and path.resolve() not in own_sockets:
+    url, (default_socket, _) = str(facts.get("supervisord", "")), own_sockets(state_dir)
+    path = Path(url.removeprefix(UNIX))
+    if url.startswith(UNIX) and not is_own(state_dir, url):
         external = Supervisord(path, str(facts.get("program") or PROGRAM))
         if external.is_responding() and external.program():
             return external
@@ -239,9 +244,10 @@ def find_supervisord(state_dir: StateDir, facts: Mapping[str, Any]) -> Superviso
 
 
 def supervisords(state_dir: StateDir) -> Iterator[Supervisord]:
-    """Yield the running supervisords that may have tasks: the node's and the agent's."""
-    for path in (supervisord_socket(state_dir.root), state_dir.own_supervisord_socket):
-        supervisord = Supervisord(path)
+    """Yield the running supervisords that may have this node's tasks."""
+    for path in sockets(state_dir):
+        task_ids = None if is_own(state_dir, f"{UNIX}{path}") else TaskDirs(state_dir).task_ids()
+        supervisord = Supervisord(path, task_ids=task_ids)
         if supervisord.is_responding():
             yield supervisord
 
@@ -283,25 +289,13 @@ def _is_already_running(supervisord: Supervisord, state_dir: StateDir) -> bool:
     Raise UnavailableError if it is running but unreachable.
     """
     deadline = time.monotonic() + _BOOT_SECONDS
-    while pid := supervisord_pid(state_dir):
+    while pid := find_pid(state_dir.root):
         if supervisord.is_responding():
             return True
         if time.monotonic() > deadline:
             raise UnavailableError(unreachable_message(pid, supervisord.socket_path))
         time.sleep(_POLL_SECONDS)
     return False
-
-
-def supervisord_pid(state_dir: StateDir) -> int:
-    """Return the PID of the running supervisord that `swarmd start` created, or 0."""
-    import psutil  # noqa: PLC0415 - rarely needed
-
-    conf = supervisord_files.relocated_conf(state_dir.root) or conf_path(state_dir)
-    try:
-        pid = int(conf.with_name("supervisord.pid").read_text())
-        return pid if str(conf) in psutil.Process(pid).cmdline() else 0
-    except (OSError, ValueError, psutil.Error):
-        return 0
 
 
 def unreachable_message(pid: int, socket: Path) -> str:

@@ -33,13 +33,15 @@ from swarmd.cli.time_limits import NO_TIMEOUT
 from swarmd.errors import ExitStatus, UnavailableError
 from swarmd.launcher import python_command
 from swarmd.node.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
-from swarmd.state import supervisord_files
+from swarmd.state import supervisord_files, supervisords
 from swarmd.state.state_dir import StateDir
+from swarmd.system import cgroup_files
 from swarmd.system.process import MAX_OPEN_FILES
 from swarmd.system.process_exits import has_exited
 
 _READY_SECONDS: Final = 60.0  # less than the unit's TimeoutStartSec
 _POLL_SECONDS: Final = 0.1
+_PROC: Final = Path("/proc")
 _MIN_FREE_BYTES: Final = 1 << 20
 _TRANSIENT_ERRORS: Final = (
     os.strerror(errno.EADDRNOTAVAIL),
@@ -87,6 +89,7 @@ def start(executable: Path, configuration: Path) -> None:
 
     failure = _wait_started(supervisord, pid, state_dir, cancelled)
     if failure is None and not cancelled.is_set():
+        _adopt_private_supervisord(state_dir)
         notify(MAINPID=str(pid), READY="1", STATUS="run `swarmd status` for the node's state")
         return
     if not adopted:
@@ -151,6 +154,18 @@ def _spawn(executable: Path, configuration: Path, state_dir: StateDir) -> int:
     environment |= supervisord_files.temporary_variables()
     in_background = ["/bin/sh", "-c", '"$@" >&2 & echo $!', "sh", *command]
     return int(subprocess.check_output(in_background, env=environment))  # noqa: S603
+
+
+def _adopt_private_supervisord(state_dir: StateDir) -> None:
+    """Move the supervisord of an earlier `swarmd run` into the unit, if it still has the tasks.
+
+    In its login session, it would stop at a shutdown before the node can stop the tasks in order.
+    """
+    if pid := supervisords.find_pid(state_dir.supervisor):
+        with contextlib.suppress(OSError, KeyError):  # without cgroup v2
+            _, root = cgroup_files.mounts(_PROC)[cgroup_files.V2]
+            own = cgroup_files.of_process("self", _PROC)[cgroup_files.V2]
+            (root / own.lstrip("/") / "cgroup.procs").write_text(str(pid))
 
 
 def _wait_started(

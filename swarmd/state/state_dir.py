@@ -50,6 +50,7 @@ class StateDir:
         with contextlib.suppress(OSError):
             volatile.notify_socket.unlink(missing_ok=True)
             volatile.tasks.rmdir()
+            volatile.last_supervisord.unlink(missing_ok=True)
             for path in (volatile.node_report.parent, volatile.tasks_db.parent, volatile.root):
                 path.rmdir()
 
@@ -69,6 +70,11 @@ class StateDir:
     def notify_socket(self) -> Path:
         """In `volatile`: the socket on which supervisord notifies the agent of changes."""
         return self.root / "agent.sock"
+
+    @property
+    def last_supervisord(self) -> Path:
+        """In `volatile`: the supervisord that the agent used last."""
+        return self.root / "last-supervisord-v1.json"
 
     @property
     def unsaved_store(self) -> Path:

@@ -3,20 +3,17 @@
 Every wait is bounded, so a shutdown completes without a manager or a responsive engine.
 """
 
-import asyncio
-from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final
 
 from swarmd.api import tasks
-from swarmd.api.lifecycle import dependencies
 from swarmd.api.lifecycle.shutdown import Phase
 from swarmd.api.networking import domains
-from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.concurrency import time_limit
 from swarmd.logs import fields, get_logger
 from workers.agent.agent import Agent
+from workers.agent.stop_order import stop_dependents_first
 from workers.agent.tasks.task_manager import TaskManager
 from workers.agent.tasks.task_set import TaskSet
 
@@ -51,26 +48,7 @@ async def shut_down(agent: Agent, task_set: TaskSet, clock: Clock) -> None:
 
 async def stop_in_order(managers: Iterable[TaskManager]) -> None:
     """Stop each service as soon as the local tasks that depend on it have stopped."""
-    by_service: defaultdict[str, list[TaskManager]] = defaultdict(list)
-    dependents: defaultdict[str, list[str]] = defaultdict(list)
-    for manager in managers:
-        name = manager.task.service_annotations.name
-        by_service[name].append(manager)
-        for dependency in options.of_task(manager.task).depends_on:
-            if name not in dependents[dependency]:
-                dependents[dependency].append(name)
-    # Tasks keep the labels they were created with, so old and new ones can form a cycle.
-    while cycle := dependencies.cycle(dependents):
-        dependents[cycle[0]].remove(cycle[1])
-    stopped = {name: asyncio.Event() for name in by_service}
-
-    async def stop_service(name: str) -> None:
-        for dependent in dependents[name]:
-            await stopped[dependent].wait()
-        await asyncio.gather(*map(_stop, by_service[name]))
-        stopped[name].set()
-
-    await asyncio.gather(*map(stop_service, by_service))
+    await stop_dependents_first(managers, lambda manager: manager.task, _stop)
 
 
 async def _stop(manager: TaskManager) -> None:

@@ -197,6 +197,8 @@ class Runtime:
         # Templates need a minimal node object before the first session.
         host = description.describe_host(self._link.config.hostname)
         await self._engines.configure(api.Node(id=self._node_id, description=host))
+        if not self._db.was_lost:
+            self._engines.restore([record.task for record in self._db.records])
         tasks, networks, clock = self.tasks, self._networks, self._clock
         links = CurrentLinks(self._artifacts.dirs, tasks.managers, clock)
         self._reclaimer.sources = self._space_sources(links)

@@ -197,6 +197,14 @@ class Executor(Protocol):
 
 
 @runtime_checkable
+class FindsStrays(Protocol):
+    """An executor whose tasks may still run although the task database lists them as lost."""
+
+    def restore(self, tasks: Sequence[api.Task]) -> None:
+        """Receive the contents of an intact task database, before `run`."""
+
+
+@runtime_checkable
 class SweepsOrphans(Protocol):
     """An executor whose engine may still have tasks that the task database has lost."""
 

@@ -22,6 +22,7 @@ from workers.agent.executors import (
     Controller,
     Dependencies,
     Executor,
+    FindsStrays,
     FindUnusedImages,
     HoldsSockets,
     StoresImages,
@@ -93,6 +94,12 @@ class Engines:
                     "engine rejected this node's configuration",
                     extra=fields(engine=executor.address, reason=error),
                 )
+
+    def restore(self, tasks: Sequence[api.Task]) -> None:
+        """Pass the contents of an intact task database to the engines, before `run`."""
+        for executor in self._executors:
+            if isinstance(executor, FindsStrays):
+                executor.restore(tasks)
 
     def adopt(self, task_ids: Sequence[str]) -> None:
         """Declare the existing tasks to each engine so that it can remove orphans."""

@@ -101,6 +101,9 @@ class SimulatedProcessHost(ProcessHost):
         self.notifications = self._supervisord = supervisord
         self.engine = engine
 
+    async def select_supervisord(self, _state_dir: StateDir, configured: str, *_: Any) -> str:
+        return configured
+
     def client(self, url: str) -> SimulatedClient:
         return SimulatedClient(url, self._supervisord)
 

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import json
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -18,20 +18,20 @@ from swarmd.concurrency import time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError
 from swarmd.logs import fields, get_logger
+from swarmd.state import supervisords
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.dynamic_ports import DynamicPorts
 from swarmd.state.state_dir import (
     MAX_SOCKET_PATH_BYTES,
     StateDir,
     make_socket_directory,
-    supervisord_socket,
 )
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import ExecutorError, TemporaryError
 from workers.agent.executors.path_calls import PathCalls, TaskCalls
 from workers.agent.executors.payloads import Payloads
-from workers.agent.executors.supervisor import log_targets, private_supervisord, program
+from workers.agent.executors.supervisor import log_targets, program
 from workers.agent.executors.supervisor.controller import SupervisorController
 from workers.agent.executors.supervisor.credentials import TaskCredentials
 from workers.agent.executors.supervisor.directory_locks import DirectoryLocks
@@ -40,9 +40,7 @@ from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.messages import HeldSocket, ProgramStatus
 from workers.agent.executors.supervisor.planner import Planner
 from workers.agent.executors.supervisor.rpc import (
-    NoPluginError,
     SupervisorClient,
-    UnreachableError,
 )
 from workers.agent.executors.supervisor.task_network import TaskNetwork
 from workers.agent.executors.templates import expand_spec
@@ -52,14 +50,12 @@ log = get_logger(__name__)
 
 _SHUTDOWN_TIMEOUT: Final = 1.0
 _SCHEME: Final = "supervisor://"
-_PARENT_URL: Final = "SUPERVISOR_SERVER_URL"  # Set by supervisord for its children.
 
 
 class SupervisorExecutor:
     """The `Executor` for `supervisor:///path/to.sock` or `supervisor://`.
 
-    Without a path, it uses the supervisord that runs swarmd if that has the plugin, and otherwise
-    starts a private one.
+    Without a path, `selection` chooses the supervisord.
     """
 
     def __init__(
@@ -78,8 +74,8 @@ class SupervisorExecutor:
         self.address = address
         self._configured_url = _socket_url(address)
         self._url = self._configured_url
-        self._private_dir = state_dir.supervisor
-        self._is_private = self._url == self._private_url()
+        self._saved_tasks: Sequence[api.Task] | None = None
+        self._problems = problems or Problems()
         self._host = host = host or ProcessHost(state_dir)
         self._credentials = host.credentials
         self._checks = host.checks
@@ -93,7 +89,7 @@ class SupervisorExecutor:
         self._known: set[str] = set()  # Only needed until the orphans have been listed.
         self._has_swept = False
         self._may_sweep = asyncio.Event()
-        on_problem = partial((problems or Problems()).set, ProblemKind.PROCESSES)
+        on_problem = partial(self._problems.set, ProblemKind.PROCESSES)
         self._link = Link(
             self._connect,
             _notify_path(self._dirs),
@@ -201,6 +197,9 @@ class SupervisorExecutor:
             files=files,
         )
 
+    def restore(self, tasks: Sequence[api.Task]) -> None:
+        self._saved_tasks = tasks
+
     def adopt(self, task_ids: Iterable[str]) -> None:
         """Declare all existing tasks. Any other task of this node is an orphan."""
         self._known.update(task_ids)
@@ -215,20 +214,18 @@ class SupervisorExecutor:
 
     async def _remove_orphans(self) -> None:
         """Stop the programs whose record was lost, and that no manager has assigned again."""
-        # An explicit address may name a supervisord that other nodes use too.
-        own = await asyncio.to_thread(self._dirs.task_ids) if self._configured_url else None
+        with_files = await asyncio.to_thread(self._dirs.task_ids)
         await self._may_sweep.wait()
         while True:
             with contextlib.suppress(TemporaryError):  # The link has already waited.
                 programs = await self._link.programs()
                 break
-        # A setup command's name also ends with the ID of its task.
-        owners = {status.id: status.namespec.rpartition(".")[2] for status in programs}
+        is_own = await asyncio.to_thread(supervisords.is_own, self._dirs.disk, self._url)
         self._has_swept = True
         orphans = (
-            program_id
-            for program_id, owner in owners.items()
-            if owner not in self._known and (own is None or owner in own)
+            status.id
+            for status in programs
+            if status.task_id not in self._known and (is_own or status.task_id in with_files)
         )
         await asyncio.gather(*map(self._remove_orphan, orphans))
 
@@ -243,7 +240,7 @@ class SupervisorExecutor:
 
     async def _stop_private_if_idle(self) -> None:
         """Shut down the private supervisord if it has no tasks."""
-        if not self._is_private:
+        if not supervisords.is_same(self._url, supervisords.own_url(self._dirs.disk.supervisor)):
             return
         client = self._host.client(self._url)
         try:
@@ -274,41 +271,11 @@ class SupervisorExecutor:
         return expand_spec(task, self._node, port)
 
     async def _connect(self) -> SupervisorClient:
-        if not self._url:
-            self._url = await self._parent_url() or self._private_url()
-            self._is_private = self._url == self._private_url()
-        client = self._host.client(self._url)
-        try:
-            await client.info()
-        except UnreachableError:
-            client.close()
-            if not self._is_private:
-                raise
-            await private_supervisord.start(self._private_dir)
-            self._url = self._private_url()  # The socket may have been relocated.
-            client = self._host.client(self._url)
-        except BaseException:
-            client.close()
-            raise
-        return client
-
-    async def _parent_url(self) -> str:
-        """Return the URL of the parent supervisord if it has the plugin, or an empty string."""
-        url = os.environ.get(_PARENT_URL, "")
-        if not url:
-            return ""
-        client = self._host.client(url)
-        try:
-            await client.info()
-        except (NoPluginError, UnreachableError) as error:
-            log.info("starting a supervisord for tasks", extra=fields(reason=str(error)))
-            return ""
-        finally:
-            client.close()
-        return url
-
-    def _private_url(self) -> str:
-        return f"unix://{supervisord_socket(self._private_dir)}"
+        self._url = await self._host.select_supervisord(
+            self._dirs.disk, self._configured_url, self._saved_tasks, self._problems
+        )
+        self._saved_tasks = None  # They are outdated once a task can start.
+        return self._host.client(self._url)
 
 
 def _notify_path(dirs: TaskDirs) -> Path:

@@ -1,6 +1,6 @@
 """The host process executor's access to its host. The simulation replaces it."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from random import Random
 
@@ -21,6 +21,7 @@ from workers.agent.executors.supervisor import (
     isolation,
     lookup,
     replaced_paths,
+    selection,
     task_files,
     task_network,
 )
@@ -32,6 +33,7 @@ from workers.agent.executors.supervisor.plugin.child import Child
 from workers.agent.executors.supervisor.port_allocator import PortAllocator
 from workers.agent.executors.supervisor.rpc import SupervisorClient
 from workers.agent.executors.supervisor.sandbox_host import SandboxHost
+from workers.agent.problems import Problems
 
 
 class ProcessHost:
@@ -43,6 +45,15 @@ class ProcessHost:
         self.notifications = Notifications()
 
     # Components that own a part of the host
+
+    async def select_supervisord(
+        self,
+        state_dir: StateDir,
+        configured: str,
+        saved: Sequence[api.Task] | None,
+        problems: Problems,
+    ) -> str:
+        return await selection.select(state_dir, configured, saved, problems)
 
     def client(self, url: str) -> SupervisorClient:
         return SupervisorClient(url)

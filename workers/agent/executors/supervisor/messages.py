@@ -159,6 +159,11 @@ class ProgramStatus:
     stop_problem: str = ""  # why the stop was not graceful
     watchdog_failure: str = ""  # the agent stops such a program
 
+    @property
+    def task_id(self) -> str:
+        """The ID of its task, which differs from `id` for a setup command."""
+        return self.namespec.rpartition(".")[2]
+
     def to_dict(self) -> dict[str, Any]:
         values = _fields(self).items()
         return {name: value for name, value in values if value or name not in _ADDED_STATUS}

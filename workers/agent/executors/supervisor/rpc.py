@@ -34,6 +34,10 @@ class UnreachableError(TemporaryError):
     """supervisord is not responding."""
 
 
+class NotListeningError(UnreachableError):
+    """Nothing listens at the address, in contrast to a supervisord that is hung."""
+
+
 class NoPluginError(TemporaryError):
     """supervisord is running but has no `swarmd` namespace."""
 
@@ -130,7 +134,11 @@ class SupervisorClient:
             _raise_for_fault(fault, self.url)
         except (OSError, http.client.HTTPException, xmlrpc.client.ProtocolError) as error:
             self._proxy("close")()
-            raise UnreachableError(f"cannot reach supervisord at {self.url}: {error}") from error
+            is_absent = isinstance(
+                error, FileNotFoundError | NotADirectoryError | ConnectionRefusedError
+            )
+            kind = NotListeningError if is_absent else UnreachableError
+            raise kind(f"cannot reach supervisord at {self.url}: {error}") from error
 
 
 class _Batch:
