@@ -157,7 +157,8 @@ def restart(config: Path | None, state_dir: Path, timeout: float) -> None:
     report = NodeReport.read(directory)
     supervisord = sv.find_supervisord(directory, report.facts)
     with lifecycle.report_errors():
-        if not supervisord.is_responding() and (report.alive or not find_unit(directory)):
+        has_node = locations.has_been_started(str(state_dir)) or find_unit(directory)
+        if not supervisord.is_responding() and (report.alive or not has_node):
             raise click.ClickException(_restart_error(report, directory))
         saved = preflight.saved_options(directory)
         if preflight.uses_saved_options(directory):

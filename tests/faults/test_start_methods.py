@@ -128,3 +128,12 @@ def test_node_waits_for_a_hung_supervisord(host):
     os.kill(host.supervisord_pid(), signal.SIGCONT)
     start_program(host, "later")
     assert copies(host, "bot") == {pid}
+
+
+def test_restart_starts_the_node_and_its_programs_after_stop_with_tasks(host):
+    assert host.swarmd("restart").returncode == 1, "a mistyped directory must not become a node"
+    host.begin("start")
+    pid = start_program(host, "bot")
+    host.succeed("stop", "--tasks")
+    host.succeed("restart")
+    wait_replaced(host, "bot", [pid])
