@@ -6,6 +6,7 @@ from typing import Final, Literal
 
 from swarmd.errors import UnavailableError
 from swarmd.launcher import python_command
+from swarmd.state.origin import find_original
 from swarmd.state.state_dir import StateDir
 
 _CONTAINERS: Final = "workers.agent.executors.docker.leftovers"
@@ -16,13 +17,13 @@ def clean_up_containers(
     state_dir: StateDir, verb: Literal["stop", "remove"], deadline: float
 ) -> None:
     """Stop or remove the containers. Raise UnavailableError if an engine fails."""
-    if state_dir.container_engines.exists():
+    if state_dir.container_engines.exists() and not find_original(state_dir):
         _run((_CONTAINERS, verb, str(state_dir.root)), "containers", deadline)
 
 
 def remove_networks(state_dir: StateDir, deadline: float) -> None:
     """Remove this host's overlay networks, or raise UnavailableError."""
-    if state_dir.attachments.exists():
+    if state_dir.attachments.exists() and not find_original(state_dir):
         _run((_NETWORKS, str(state_dir.root)), "networks", deadline)
 
 

@@ -4,6 +4,7 @@ import fcntl
 import json
 import os
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, Final, Self
 
 from swarmd.state import mirror
@@ -23,12 +24,13 @@ class NodeReport:
 
     @classmethod
     def read(cls, state_dir: StateDir) -> Self:
-        """Read the report, treating an invalid one as empty. May raise PermissionError."""
+        """Read the report, treating an invalid or copied one as empty. May raise PermissionError."""
         try:
             facts = json.loads(mirror.read(state_dir.node_report))
         except (FileNotFoundError, NotADirectoryError, ValueError):
             facts = {}
-        if not (isinstance(facts, dict) and isinstance(facts.get("pid"), int)):
+        is_valid = isinstance(facts, dict) and isinstance(facts.get("pid"), int)
+        if not is_valid or _is_copied(facts, state_dir):
             facts = {}
         alive = is_locked(state_dir)
         if alive and facts and has_exited(int(facts["pid"])):
@@ -107,6 +109,17 @@ class NodeReport:
     def pid(self) -> int:
         """The parent's PID, or 0 if it is not running."""
         return int(self.facts.get("pid", 0)) if self.alive else 0
+
+
+def _is_copied(facts: dict[str, Any], state_dir: StateDir) -> bool:
+    """Return whether the report names the processes and sockets of another directory's node."""
+    socket = Path(facts.get("supervisord", "").removeprefix("unix://"))
+    source = StateDir(Path(facts.get("state_dir", socket.parent)))  # the key is new in 0.7.0
+    try:
+        is_node = source.root.is_absolute() and source.node_report.exists()
+        return is_node and not source.root.samefile(state_dir.root)
+    except OSError:
+        return False
 
 
 def _is_pid_reused(facts: dict[str, Any]) -> bool:

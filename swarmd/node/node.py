@@ -94,6 +94,7 @@ class Node:
         self._config = config
         self._dependencies = means or Dependencies()
         self._state_dir = StateDir(config.state_dir)
+        self._real_state_dir = os.path.realpath(config.state_dir)
         self._facts = plan.NodeFacts(joins=bool(config.join_addr))
         self._log_level = config.log_level
         self._phase = NodePhase.NEW
@@ -408,6 +409,7 @@ class Node:
             "version": swarmd.__version__,
             "pid": os.getpid(),
             "process": self._process_identity,
+            "state_dir": self._real_state_dir,
             "started": self._started_at,
             **_supervisord_info(os.environ),
             "control_api": str(self._config.listen_control_api),

@@ -2,6 +2,7 @@
 
     version, pid, started   the parent's version, PID and start time
     process                 distinguishes the parent from later processes with its PID
+    state_dir               distinguishes the report from one in a copy of the directory
     node_id, cluster_id, role, remote_addr
     phase                   starting, locked, ready, degraded, stopping, stopped
     ready, reason           whether the node is ready, and otherwise the reason

@@ -144,6 +144,11 @@ class StateDir:
         return self.root / "worker" / "tasks.db"
 
     @property
+    def origin(self) -> Path:
+        """The stamp by which a copy of this directory is recognized."""
+        return self.root / "worker" / "origin-v1"
+
+    @property
     def leases(self) -> Path:
         """The directory with the deadlines of at-most-one tasks."""
         return self.root / "worker" / "leases"

@@ -46,6 +46,7 @@ from workers.agent.calls.signals import reload_tasks, signal_tasks
 from workers.agent.calls.stats import send_stats
 from workers.agent.certificates.enrollment import enroll
 from workers.agent.certificates.renewal import Renewal
+from workers.agent.copied_state import separate_from_original
 from workers.agent.executors.choose import Engines, choose_engines
 from workers.agent.offline import run_offline
 from workers.agent.problems import Problems
@@ -71,6 +72,7 @@ async def main(link: ParentLink) -> None:
     """Join the cluster if necessary, then run the agent until cancelled."""
     clock, rng = SystemClock(), random.SystemRandom()
     state_dir = StateDir(link.config.state_dir)
+    await asyncio.to_thread(separate_from_original, state_dir)
     problems = Problems()
     engines = choose_engines(
         link.config.engine_addr, state_dir, clock, rng, link.config, problems=problems

@@ -2,6 +2,7 @@
 
 import os
 import signal
+import subprocess
 from collections.abc import Iterator
 
 import pytest
@@ -183,3 +184,17 @@ def test_daily_commands_control_a_container(node: RealNode):
     assert node.swarmd("stop", "box").returncode == 0
     status = node.swarmd("status", "box")
     assert (3, True) == (status.returncode, f"Image     {IMAGE}" in status.stdout)
+
+
+def test_copied_state_directory_leaves_the_containers_alone(dockerd: Dockerd) -> None:
+    option = f"--engine-addr={dockerd.address}"
+    with RealNode(option) as original, RealNode(option) as copy:
+        original.run()
+        service = create(original, "kept", **busybox("sleep", "1000"))
+        wait_running(original, service, 1)
+        original.swarmd("stop")
+        subprocess.run(["cp", "-a", original.state_dir, copy.state_dir], check=True)
+        assert copy.swarmd("stop", "--tasks").stdout == "swarmd is not running\n"
+        assert [item["State"] for item in containers(dockerd, service)] == ["running"]
+        assert "would take over its task of kept" in copy.run_until_exit()[1]
+        assert original.swarmd("leave", "--force").returncode == 0

@@ -10,7 +10,7 @@ from swarmd import ids
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.state import mirror
 from swarmd.state.mirror_writer import MirroredFile
-from swarmd.state.state_dir import PRIVATE_DIR, StateDir
+from swarmd.state.state_dir import PRIVATE_DIR, StateDir, remove_file
 from workers.agent.problems import Problems
 
 _OWNER: Final = re.compile(f"[0-9a-z]{{{ids.LENGTH}}}")
@@ -34,6 +34,12 @@ def ensure_owner(state_dir: StateDir, rng: Random, problems: Problems) -> str:
 def read_owner(state_dir: StateDir) -> str:
     """Return the owner ID, or an empty string if Docker was never used."""
     return next(filter(_OWNER.fullmatch, map(_read, _owner_files(state_dir))), "")
+
+
+def forget(state_dir: StateDir) -> None:
+    """Give up all existing containers. The next owner ID is a new one."""
+    for path in (state_dir.container_engines, *_owner_files(state_dir)):
+        remove_file(path)
 
 
 def record_engine(state_dir: StateDir, address: str) -> None:
