@@ -1,4 +1,4 @@
-"""Clean up a stopped node's containers and networks by running the agent's cleanup programs."""
+"""Count and clean up a stopped node's containers and networks, with the agent's programs."""
 
 import subprocess
 import time
@@ -11,13 +11,29 @@ from swarmd.state.state_dir import StateDir
 
 _CONTAINERS: Final = "workers.agent.executors.docker.leftovers"
 _NETWORKS: Final = "workers.agent.networks.leftovers"
+_COUNT_SECONDS: Final = 10.0
+
+
+def count_containers(state_dir: StateDir) -> int:
+    """Return the number of running containers, or raise SwarmError."""
+    if not _may_have_containers(state_dir):
+        return 0
+    from swarmd.api import tasks  # noqa: PLC0415 - loads protobuf
+    from swarmd.state.task_file import read_tasks  # noqa: PLC0415
+
+    if all(
+        tasks.is_host_process(task) or tasks.is_terminal(task) for task in read_tasks(state_dir)
+    ):
+        return 0  # An unused engine may be stopped or inaccessible.
+    deadline = time.monotonic() + _COUNT_SECONDS
+    return len(_run((_CONTAINERS, "list", str(state_dir.root)), "containers", deadline).split())
 
 
 def clean_up_containers(
     state_dir: StateDir, verb: Literal["stop", "remove"], deadline: float
 ) -> None:
     """Stop or remove the containers. Raise UnavailableError if an engine fails."""
-    if state_dir.container_engines.exists() and not find_original(state_dir):
+    if _may_have_containers(state_dir):
         _run((_CONTAINERS, verb, str(state_dir.root)), "containers", deadline)
 
 
@@ -27,7 +43,11 @@ def remove_networks(state_dir: StateDir, deadline: float) -> None:
         _run((_NETWORKS, str(state_dir.root)), "networks", deadline)
 
 
-def _run(arguments: tuple[str, ...], resource: str, deadline: float) -> None:
+def _may_have_containers(state_dir: StateDir) -> bool:
+    return state_dir.container_engines.exists() and not find_original(state_dir)
+
+
+def _run(arguments: tuple[str, ...], resource: str, deadline: float) -> str:
     try:
         result = subprocess.run(  # noqa: S603 - a fixed program
             python_command(*arguments),
@@ -40,3 +60,4 @@ def _run(arguments: tuple[str, ...], resource: str, deadline: float) -> None:
         raise UnavailableError(f"{resource} have not stopped in time") from error
     if result.returncode:
         raise UnavailableError(f"{resource} are left: {result.stderr.strip()}")
+    return result.stdout

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from swarmd import locations
-from swarmd.cli import lifecycle, preflight
+from swarmd.cli import lifecycle, preflight, unsupervised
 from swarmd.cli import supervisord as sv
 from swarmd.cli.join_settings import VARIABLES, JoinSettings
 from swarmd.cli.last_options import flags, last_options, options_before
@@ -135,16 +135,11 @@ def stop(state_dir: Path, timeout: float, *, tasks: bool) -> None:
     with lifecycle.report_errors():
         running = lifecycle.count_tasks(directory)
         was_running = (lifecycle.shut_down if tasks else lifecycle.stop_node)(directory, deadline)
-        remaining = lifecycle.count_tasks(directory)
-        if not remaining:
+        if not lifecycle.count_tasks(directory):
             lifecycle.stop_supervisords(directory, deadline)
     click.echo("swarmd is stopped" if was_running else "swarmd is not running")
-    if remaining:
-        count, them = ("1 task is", "it") if remaining == 1 else (f"{remaining} tasks are", "them")
-        click.echo(
-            f"{count} still running: `swarmd start` adopts {them}, `swarmd stop --tasks` stops"
-            f" {them}"
-        )
+    if warning := unsupervised.describe(directory):
+        click.echo("\n".join(warning))
     elif running and not was_running:
         click.echo("1 task stopped" if running == 1 else f"{running} tasks stopped")
     if not was_running and (holder := describe_stale_node(directory)):

@@ -67,7 +67,8 @@ def stop(
 
     NAME is a stack, a service or a replica. Programs stop before their dependencies.
 
-    Without a name, this stops the node. Its programs keep running, and the next start adopts them.
+    Without a name, this stops the node. Its programs keep running unless you add --tasks, but
+    nothing restarts them until the node starts again.
     """
     if names:
         _run(ctx, names)

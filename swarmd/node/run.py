@@ -23,11 +23,14 @@ async def run_node(
     config: NodeConfig,
     reload: Callable[[], NodeConfig] | None = None,
     means: Dependencies | None = None,
+    *,
+    on_closed: Callable[[], None] = lambda: None,
 ) -> int:
     """Run a node until it stops or fails, and return the process exit status.
 
     This logs `node is ready` after startup. After a failure, the last log line has the reason.
     `reload` is called on SIGHUP to reread the options; only the log level can change at runtime.
+    `on_closed` is called before the last log line.
     """
     configure_process()
     logs.set_up("swarmd", config.log_level, config.log_format)
@@ -50,6 +53,7 @@ async def run_node(
             node.ask_to_stop()
             await node.err()
             error = NodeBrokenError(f"internal error: {failures.exceptions[0]!r}")
+    on_closed()
     return _exit_status(error)
 
 

@@ -192,7 +192,10 @@ def test_copied_state_directory_leaves_the_containers_alone(dockerd: Dockerd) ->
         original.run()
         service = create(original, "kept", **busybox("sleep", "1000"))
         wait_running(original, service, 1)
-        original.swarmd("stop")
+        warning = "1 task is still running, but nothing restarts it"
+        assert warning in original.swarmd("stop").stdout
+        original.wait_exit()
+        assert warning in original.log
         subprocess.run(["cp", "-a", original.state_dir, copy.state_dir], check=True)
         assert copy.swarmd("stop", "--tasks").stdout == "swarmd is not running\n"
         assert [item["State"] for item in containers(dockerd, service)] == ["running"]

@@ -1,9 +1,10 @@
 """Clean up the containers of a stopped node, for `swarmd leave` and `swarmd stop --tasks`.
 
-    python -m workers.agent.executors.docker.leftovers stop|remove STATE_DIR
+    python -m workers.agent.executors.docker.leftovers list|stop|remove STATE_DIR
 
-`stop` stops each container gracefully. `remove` also deletes the containers and their files. This
-is a separate program because the CLI must not import the `workers` package.
+`list` prints the IDs of the running containers, and `stop` stops each gracefully. `remove` also
+deletes the containers and their files. This is a separate program because the CLI must not import
+the `workers` package.
 """
 
 import contextlib
@@ -41,7 +42,10 @@ def main(action: str, state_dir: StateDir) -> int:
     failed = False
     for address in ownership.engines(state_dir):
         try:
-            _stop_all(address, owner, state_dir.tasks, remove=action == "remove")
+            if action == "list":
+                _print_running(address, owner)
+            else:
+                _stop_all(address, owner, state_dir.tasks, remove=action == "remove")
         except ENGINE_ERRORS as error:
             failed = True
             sys.stderr.write(f"Docker engine {address}: {translate(error)}\n")
@@ -56,6 +60,12 @@ def main(action: str, state_dir: StateDir) -> int:
         for task_id in files.task_ids():
             files.remove(task_id)
     return int(failed)
+
+
+def _print_running(address: str, owner: str) -> None:
+    with contextlib.closing(connect(address, timeout=_STOP_TIMEOUT)) as client:
+        for summary in client.containers(filters={"label": [f"{OWNER_LABEL}={owner}"]}):
+            sys.stdout.write(f"{summary['Id']}\n")
 
 
 def _stop_all(address: str, owner: str, tasks_dir: Path, *, remove: bool) -> None:
