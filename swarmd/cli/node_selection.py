@@ -33,7 +33,11 @@ class _ConfigOption(click.Option):
         if path is not None:
             from swarmd.cli import settings_file  # noqa: PLC0415 - slow to import
 
-            ctx.default_map = settings_file.load(path, ctx, is_lenient=_is_lenient(ctx, opts))
+            try:
+                ctx.default_map = settings_file.load(path, ctx, is_lenient=_is_lenient(ctx, opts))
+            except settings_file.SettingsFileError:
+                if ctx.command.name != "doctor":  # It reports the error among its findings.
+                    raise
         return path, args
 
 
@@ -41,7 +45,7 @@ def _is_lenient(ctx: click.Context, opts: Mapping[str, Any]) -> bool:
     """Return whether an unknown key is only a warning, because the command starts no node."""
     if ctx.command.name in ("start", "restart"):
         return isinstance(opts.get("names"), tuple) and bool(opts["names"])
-    return ctx.command.name in daily.COMMANDS
+    return ctx.command.name in (*daily.COMMANDS, "doctor")
 
 
 def _default_config(state_dir: str | None) -> Path | None:

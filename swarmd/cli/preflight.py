@@ -62,7 +62,7 @@ def check_start(
             warn(f'{flag} "" does not override {path}: remove the key from that file')
         elif name in from_file and from_file[name] != ctx.params[name]:
             warn(f"{flag} overrides {path}; `swarmd start --forget-options` clears saved flags")
-    _check_values(config)
+    check_values(config)
     return config
 
 
@@ -128,7 +128,7 @@ def _tcp_addresses(options: Mapping[str, Any], *, manager: bool) -> list[str]:
     ]
 
 
-def _check_values(config: NodeConfig) -> None:
+def check_values(config: NodeConfig) -> None:
     """Reject values that a subprocess of the node would only reject once it starts."""
     for address in config.engine_addr:
         if urlsplit(address).scheme not in _ENGINE_SCHEMES:

@@ -16,7 +16,7 @@ from swarmd.cli.join_settings import with_join_settings
 from swarmd.cli.last_options import last_options
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
-from swarmd.cli.options import node_config
+from swarmd.cli.options import is_explicit, node_config
 from swarmd.config import NodeConfig
 from swarmd.errors import ExitStatus, SwarmError
 from swarmd.state.state_dir import StateDir
@@ -47,13 +47,16 @@ _COLORS: Final = {Severity.OK: "green", Severity.WARNING: "yellow", Severity.ERR
 def doctor(config: Path | None, state_dir: Path, as_json: bool) -> None:
     """Check that this host can run a node, and print a fix for each problem.
 
-    Lists the node's problems. Checks the required programs, cgroups, ports, HTTPS proxy, nftables
-    rules, firewall, subnets, disk, clock, certificate, start at boot and the connection to the
-    managers. The node does not need to be running, and nothing is changed.
+    Lists the node's problems. Checks the configuration file, required programs, cgroups, ports,
+    HTTPS proxy, nftables rules, firewall, subnets, disk, clock, certificate, start at boot and the
+    connection to the managers. The node does not need to be running, and nothing is changed.
 
     Exit status: 1 if any check reports an error, otherwise 0.
     """
-    findings = list(_run_checks(StateDir(state_dir), config))
+    is_given = is_explicit(
+        click.get_current_context(), "config"
+    )  # A saved file overrides the default.
+    findings = list(_run_checks(StateDir(state_dir), config if is_given else None))
     if as_json:
         rows = [{"check": check, **asdict(finding)} for check, finding in findings]
         click.echo(json.dumps(rows, indent=2))
@@ -68,11 +71,14 @@ def doctor(config: Path | None, state_dir: Path, as_json: bool) -> None:
 
 
 def _run_checks(state_dir: StateDir, config_file: Path | None) -> Iterator[tuple[str, Finding]]:
+    config = _running_options(state_dir)
     try:
-        config = _node_options(state_dir, config_file)
+        next_config = _next_options(state_dir, config_file)
+        config = config or next_config
     except click.ClickException as cause:
         fix = "correct the configuration file, or run `swarmd start --forget-options`"
-        yield "options", error(cause.format_message(), fix)
+        yield "options", error(f"the next start will fail: {cause.format_message()}", fix)
+    if config is None:
         return
     for name, check in _CHECKS.items():
         try:
@@ -82,13 +88,24 @@ def _run_checks(state_dir: StateDir, config_file: Path | None) -> Iterator[tuple
             yield name, skipped(f"cannot run this check: {cause}")
 
 
-def _node_options(state_dir: StateDir, config_file: Path | None) -> NodeConfig:
-    """Return the options of the running node, or else those of the next start."""
+def _running_options(state_dir: StateDir) -> NodeConfig | None:
     report = NodeReport.read(state_dir)
     if report.alive and "options" in report.facts:
         options = {**report.facts["options"], "state_dir": str(state_dir.root)}
         return NodeConfig.from_json(json.dumps(options))
+    return None
+
+
+def _next_options(state_dir: StateDir, config_file: Path | None) -> NodeConfig:
+    """Return the options of the next start, which may follow a crash. Raise ClickException."""
     variables = last_options(state_dir)
     if config_file:
         variables["SWARMD_CONFIG"] = str(config_file)
-    return node_config(with_join_settings(preflight.parse_options(state_dir, variables)))
+    ctx = preflight.parse_options(state_dir, variables)
+    try:
+        config = node_config(with_join_settings(ctx))
+        preflight.check_values(config)
+    except (click.ClickException, SwarmError) as cause:
+        source = ctx.params["config"] or "saved options"
+        raise click.ClickException(f"{source}: {cause}") from cause
+    return config

@@ -48,6 +48,17 @@ def test_running_node_does_not_conflict_with_its_own_port(node):
     assert f"this node listens on {node.remote}" in result.stdout
 
 
+@pytest.mark.parametrize(
+    "text", ['log-levle = "info"', "log-level = info", 'log-level = "loud"', 'engine-addr = "x"']
+)
+def test_invalid_file_is_an_error_while_the_node_runs(node, tmp_path, text):
+    (path := tmp_path / "swarmd.toml").write_text(text)
+    result = node.swarmd("doctor", "--json", f"--config={path}")
+    assert result.returncode == 1, result.stderr
+    (finding,) = filter_findings(json.loads(result.stdout), "options")
+    assert f"the next start will fail: {path}" in finding["message"]
+
+
 def test_port_conflict_names_the_process(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address = f"127.0.0.1:{listener.getsockname()[1]}"
