@@ -32,6 +32,13 @@ def is_down(node: api.Node | None) -> bool:
     return node is not None and node.status.state == api.NodeStatus.State.DOWN
 
 
+def leads_without_agent(node: api.Node | None) -> bool:
+    """Return whether the leader's own agent misses its heartbeats. Its tasks are still running."""
+    if node is None or not node.manager_status.leader:
+        return False
+    return NodeCondition.MISSED_HEARTBEATS.holds(node.status)
+
+
 def announced_shutdown(node: api.Node | None) -> bool:
     """Return whether the node is shutting down, or is down after a clean shutdown."""
     return node is not None and (

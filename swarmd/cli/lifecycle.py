@@ -134,6 +134,8 @@ def wait_ready(
         )
     elif report.locked:
         click.echo("swarmd is running but locked: unlock it with `swarmd unlock`")
+    elif report.is_unsupervised:
+        raise click.ClickException(f"swarmd is {report.summary}. It retries; see `swarmd logs`")
     elif report.is_blocked:
         raise click.ClickException(
             f"swarmd is degraded: {report.facts['obstacle']}. Meanwhile, it runs its known tasks"

@@ -24,7 +24,7 @@ class NodeReport:
 
     @classmethod
     def read(cls, state_dir: StateDir) -> Self:
-        """Read the report, treating an invalid or copied one as empty. May raise PermissionError."""
+        """Read the report. An invalid or copied one is empty. May raise PermissionError."""
         try:
             facts = json.loads(mirror.read(state_dir.node_report))
         except (FileNotFoundError, NotADirectoryError, ValueError):
@@ -38,6 +38,10 @@ class NodeReport:
         elif alive and _is_pid_reused(facts):  # The new parent has yet to write its report.
             facts |= {"pid": 0, "ready": False, "phase": "starting", "processes": []}
             facts |= {"reason": "", "obstacle": ""}
+        if facts.get("unsupervised"):  # The agent's last report is outdated.
+            for process in facts["processes"]:
+                if process["name"] == "agent":
+                    process["facts"] = {}
         return cls(alive=alive, facts=facts)
 
     @property
@@ -93,8 +97,13 @@ class NodeReport:
 
     @property
     def is_blocked(self) -> bool:
-        """Whether the node only runs its known tasks, until a file or the disk is repaired."""
+        """Whether the node stays up for its tasks, but needs a repair to become ready."""
         return self.alive and not self.stopping and bool(self.facts.get("obstacle"))
+
+    @property
+    def is_unsupervised(self) -> bool:
+        """Whether the agent keeps failing, so that its last report of the tasks is outdated."""
+        return self.is_blocked and bool(self.facts.get("unsupervised"))
 
     @property
     def ready(self) -> bool:

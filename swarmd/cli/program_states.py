@@ -30,7 +30,7 @@ _API_SECONDS: Final = 3.0
 
 def read(report: NodeReport, *, has_manager: bool) -> Sequence[ServiceState]:
     """Query the local manager, or else use the agent's report, which lacks unassigned tasks."""
-    if has_manager:
+    if has_manager and not report.is_unsupervised:
         with contextlib.suppress(SwarmError, grpc.RpcError, TimeoutError):
             return asyncio.run(_query(report.facts["control_api"], report.facts["node_id"]))
     programs = json.loads(report.fact("agent", "programs") or "[]") if report.alive else []

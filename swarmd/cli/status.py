@@ -65,22 +65,32 @@ def status(
 
 
 def _ask_about(ctx: click.Context, names: Sequence[str], state_dir: StateDir) -> Answer:
-    settings = current_settings(ctx)
     try:
-        with connect(settings) as manager:
-            return ask(manager, names)
+        with connect(current_settings(ctx)) as manager:
+            answer = ask(manager, names)
     except (UnavailableError, UnimplementedError) as error:
-        with contextlib.suppress(PermissionError):
-            report = NodeReport.read(state_dir)
-            if not settings.hosts and settings.socket == report.facts.get("control_api"):
-                from swarmd.cli.program_states import select  # noqa: PLC0415 - loads protobuf
+        if report := _own_report(ctx, state_dir):
+            from swarmd.cli.program_states import select  # noqa: PLC0415 - loads protobuf
 
-                local = _local_answer(report, state_dir)
-                if response := select(local.programs, names):
-                    answer = Answer(response)
-                    answer.warnings.append(f"this is only what this server knows: {error}")
-                    return answer
+            local = _local_answer(report, state_dir)
+            if response := select(local.programs, names):
+                answer = Answer(response)
+                answer.warnings.append(f"this is only what this server knows: {error}")
+                return answer
         raise
+    if (report := _own_report(ctx, state_dir)) and report.is_unsupervised:
+        answer.problems.insert(0, f"swarmd is {report.summary}")
+    return answer
+
+
+def _own_report(ctx: click.Context, state_dir: StateDir) -> NodeReport | None:
+    """Return the report of the node to which commands with a name go, if it is this one."""
+    settings = current_settings(ctx)
+    with contextlib.suppress(PermissionError):
+        report = NodeReport.read(state_dir)
+        if not settings.hosts and settings.socket == report.facts.get("control_api"):
+            return report
+    return None
 
 
 def _show_all(
@@ -121,7 +131,8 @@ def _show_all(
 
 def _ask_all(report: NodeReport, state_dir: StateDir, *, is_ready: bool) -> Answer:
     problems = []
-    if report.alive and report.facts.get("role") == "manager" and not report.lacks_quorum:
+    has_manager = report.alive and report.facts.get("role") == "manager"
+    if has_manager and not (report.lacks_quorum or report.is_unsupervised):
         path = report.facts.get("control_api", "")
         try:
             with contextlib.closing(Manager(path, _MANAGER_SECONDS)) as manager:

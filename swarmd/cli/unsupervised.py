@@ -1,9 +1,11 @@
 """Report the programs that a stopped node leaves running."""
 
+import os
 import xmlrpc.client
 
 from swarmd import locations
 from swarmd.cli.containers import count_containers
+from swarmd.cli.last_options import STATE_DIR
 from swarmd.cli.lifecycle import count_tasks
 from swarmd.cli.node_state import stall_error
 from swarmd.errors import SwarmError
@@ -24,7 +26,7 @@ def describe(state_dir: StateDir) -> list[str]:
         f"{subject}, but nothing restarts {them} after a crash.",
         f"`swarmd start` supervises {them} again, and `swarmd stop --tasks` stops {them}.",
     ]
-    if str(state_dir.root) != locations.default().state_dir:
+    if str(state_dir.root) != os.environ.get(STATE_DIR, locations.default().state_dir):
         lines.append(f"Use --state-dir {state_dir.root} with either command.")
     return lines
 

@@ -112,6 +112,13 @@ class ListenerProblem:
 
 
 @dataclass(frozen=True, slots=True)
+class AgentProblem:
+    """Why earlier agents kept exiting after their start. The next one reports it for a while."""
+
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
 class NoManager:
     """This node's manager cannot start, so the agent should not wait for it."""
 
@@ -189,6 +196,7 @@ Down = (
     | StoreProblem
     | DnsProblem
     | ListenerProblem
+    | AgentProblem
     | NoManager
 )
 
@@ -224,6 +232,7 @@ _DOWN: Final[Mapping[str, type[Down]]] = {
         StoreProblem,
         DnsProblem,
         ListenerProblem,
+        AgentProblem,
         NoManager,
     )
 }

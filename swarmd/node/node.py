@@ -68,6 +68,7 @@ from swarmd.system.boot_ids import process_identity
 
 log = logs.get_logger(__name__)
 _STOP_TASKS_ATTEMPTS: Final = 3
+_AGENT_BACKOFF_SECONDS: Final = 5.0  # Without an agent, nothing restarts a task.
 _LINK_RETRY_SECONDS: Final = 2.0
 
 
@@ -138,7 +139,7 @@ class Node:
     async def wait_ready(self) -> None:
         """Wait until the node is ready. If it closes first, raise the reason.
 
-        Also raise CannotBootError if damaged state lets it run only its known tasks.
+        Also raise CannotBootError if it stays up for its tasks, but needs a repair.
         """
         await first_of(self.ready.wait(), self.closed.wait(), self._is_blocked.wait())
         if not (self.ready.is_set() or self.closed.is_set()):
@@ -323,6 +324,9 @@ class Node:
     def _create_supervisor(self, name: str, lock: int, listeners: Listeners | None) -> Supervisor:
         dependencies, command = self._dependencies, self._dependencies.command(name)
         activation = _activate_immediately if name in plan.OPTIONAL else None
+        limits = dependencies.limits
+        if name == plan.AGENT_WORKER and limits.longest_backoff_seconds > _AGENT_BACKOFF_SECONDS:
+            limits = replace(limits, longest_backoff_seconds=_AGENT_BACKOFF_SECONDS)
         if listeners:
             command = replace(
                 command, listeners=listeners.descriptors, user_listeners=listeners.user_descriptors
@@ -333,12 +337,12 @@ class Node:
                 command, dependencies.limits, lock, os.environ, dependencies.template
             ),
             Observers(on_change=self._on_worker_change, on_message=self._on_message),
-            limits=dependencies.limits,
+            limits=limits,
             grace_seconds=command.grace_seconds,
             clock=dependencies.clock,
             rng=dependencies.random,
             may_wait=lambda: self.ready.is_set() or self._facts.has_tasks is not False,
-            may_give_up=lambda: name == plan.AGENT_WORKER or not self._facts.has_tasks,
+            may_give_up=lambda: plan.may_give_up(self._facts, name),
             activation=listeners.wait_client if listeners else activation,
             prepare=partial(dependencies.template.prepare, command.module),
         )
@@ -347,6 +351,10 @@ class Node:
         self._workers[state.name] = state
         if state.name == plan.NAMES_WORKER:
             self._facts = plan.with_dns_state(self._facts, state)
+        elif state.name == plan.AGENT_WORKER:
+            self._facts = replace(self._facts, agent=state)
+        if state.is_failing:
+            self._dependencies.template.close()  # It would keep the code from before a repair.
         self._changed.set()
         self._report_change()
 
@@ -381,7 +389,7 @@ class Node:
             self._is_blocked.clear()
         elif not previous:
             self._is_blocked.set()
-            log.error("running only the known tasks", extra=logs.fields(reason=self._obstacle))
+            log.error("node is degraded", extra=logs.fields(reason=self._obstacle))
 
     def _check_ready(self) -> None:
         running = {name for name, state in self._workers.items() if state.phase is Phase.RUNNING}

@@ -11,6 +11,7 @@ from swarmd.config import NodeConfig
 from swarmd.ipc.messages import (
     MANAGER,
     WORKER,
+    AgentProblem,
     Configure,
     DnsProblem,
     Down,
@@ -27,6 +28,7 @@ from swarmd.ipc.messages import (
     UnlockKey,
     Up,
 )
+from swarmd.supervision.phases import Phase
 from swarmd.supervision.supervisor import WorkerState
 
 AGENT_WORKER: Final = "agent"
@@ -73,6 +75,7 @@ class NodeFacts:
     dns_problem: str | None = None  # None until the DNS server has had one
     listener_problem: str | None = None  # None until an address has been unavailable
     failures: Mapping[str, str] = field(default_factory=dict)  # transient ones, by subprocess
+    agent: WorkerState = WorkerState(AGENT_WORKER)  # noqa: RUF009 - immutable
 
 
 def wanted_workers(facts: NodeFacts) -> Mapping[str, Need]:
@@ -96,9 +99,28 @@ def _required_workers(facts: NodeFacts) -> Mapping[str, Need]:
 
 
 def obstacle(facts: NodeFacts) -> str:
-    """Return why the node can only run the tasks that it knows, or "" if it has none or is well."""
+    """Return why a node with tasks cannot become ready without a repair, or ""."""
+    if is_unsupervised(facts):
+        return f"nothing restarts this node's programs, because {_agent_failure(facts.agent)}"
     failures = (facts.failures.get(name, "") for name in _required_workers(facts))
     return next(filter(None, failures), "") if facts.has_tasks else ""
+
+
+def is_unsupervised(facts: NodeFacts) -> bool:
+    """Return whether the node may have tasks, but its agent keeps failing and is not running."""
+    agent = facts.agent
+    return facts.has_tasks is not False and agent.is_failing and agent.phase is not Phase.RUNNING
+
+
+def may_give_up(facts: NodeFacts, worker: str) -> bool:
+    """Return whether a subprocess that keeps failing stops the node."""
+    if worker == AGENT_WORKER:
+        return facts.has_tasks is False  # An agent that cannot start never reports its tasks.
+    return not facts.has_tasks
+
+
+def _agent_failure(agent: WorkerState) -> str:
+    return f"the agent keeps failing: {agent.reason or agent.last_exit}"
 
 
 def with_health(facts: NodeFacts, worker: str, news: Up) -> NodeFacts:
@@ -214,6 +236,9 @@ def _health_messages(facts: NodeFacts) -> tuple[Down, ...]:
         messages += (DnsProblem(facts.dns_problem if facts.networked else ""),)
     if facts.listener_problem is not None:
         messages += (ListenerProblem(facts.listener_problem),)
+    if is_unsupervised(facts) and facts.agent.was_ready:
+        # Each agent registers before it exits, so the leader misses no heartbeat.
+        messages += (AgentProblem(_agent_failure(facts.agent)),)
     if has_manager and MANAGER_WORKER in facts.failures:
         messages += (NoManager(),)
     return messages

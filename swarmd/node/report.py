@@ -6,7 +6,8 @@
     node_id, cluster_id, role, remote_addr
     phase                   starting, locked, ready, degraded, stopping, stopped
     ready, reason           whether the node is ready, and otherwise the reason
-    obstacle                why it can only run the tasks that it knows, if that is so
+    obstacle                why it needs a repair to become ready, if that is so
+    unsupervised            whether that is because its agent keeps failing
     cannot_boot             whether it exited because of an error that a restart cannot fix
     options, warnings       the options in use, without secrets, and those that have no effect
     supervisord, program    the URL of the supervisord that runs swarmd, and its name there
@@ -29,7 +30,7 @@ from typing import Any
 from swarmd import logs
 from swarmd.errors import CannotBootError
 from swarmd.node.phases import NodePhase
-from swarmd.node.plan import OPTIONAL, NodeFacts, missing, obstacle
+from swarmd.node.plan import OPTIONAL, NodeFacts, is_unsupervised, missing, obstacle
 from swarmd.state.mirror_writer import MirroredFile
 from swarmd.supervision.phases import Phase
 from swarmd.supervision.supervisor import WorkerState
@@ -57,6 +58,7 @@ def describe(
         if phase in _ACTIVE_PHASES
         else "",
         "obstacle": obstacle(facts),
+        "unsupervised": is_unsupervised(facts),
         "cannot_boot": isinstance(error, CannotBootError),
         "processes": [_describe_process(worker) for worker in workers],
     }
@@ -82,6 +84,7 @@ def _phase(facts: NodeFacts, phase: NodePhase, blocker: str) -> str:
 
 def _describe_process(worker: WorkerState) -> dict[str, Any]:
     facts = asdict(worker)
+    del facts["was_ready"], facts["is_failing"]  # The node's `unsupervised` has the result.
     return {"name": facts.pop("name"), "state": str(facts.pop("phase")), **facts}
 
 

@@ -3,7 +3,8 @@
 A failed start is an exit before Ready, and an early exit is one within `settled_seconds` after
 Ready. A subprocess that was ready restarts immediately the first time, and with backoff after that.
 Too many consecutive failures stop the node, leaving recovery to its process manager, unless the
-agent has tasks to supervise meanwhile.
+node has tasks: the agent supervises them without a manager, and the manager reports a failing
+agent.
 """
 
 from dataclasses import dataclass
@@ -38,6 +39,11 @@ class RestartTracker:
         self._backoff = Backoff(limits.first_backoff_seconds, limits.longest_backoff_seconds, rng)
         self._failed_starts = 0
         self._early_exits = 0
+
+    @property
+    def is_failing(self) -> bool:
+        """Whether the last exit was one of many in a row."""
+        return self._failed_starts + self._early_exits >= self._limits.failed_starts
 
     def after_failed_start(self) -> float | None:
         """Return the delay after a failed start, or None to give up."""

@@ -41,6 +41,8 @@ class WorkerState:
     reason: str = ""
     version: str = ""
     facts: Mapping[str, str] = field(default_factory=dict)
+    was_ready: bool = False  # before its last exit
+    is_failing: bool = False  # its last exit was one of many in a row
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -199,6 +201,8 @@ class Supervisor:
             reason = f": {exit_info.reason}" if exit_info.reason else ""
             msg = f"{name} cannot be kept running: {exit_info.text}{reason}"
             raise WorkerFatalError(msg)
+        was_ready = exit_info.ready_seconds is not None
+        self._update_state(was_ready=was_ready, is_failing=self._restarts.is_failing)
         return delay
 
     def _restart_delay(self, exit_info: ExitInfo) -> float | None:

@@ -132,7 +132,7 @@ def copies(node, name):
 
 def start_program(node, name):
     """Start a program with the daily command, and return its PID."""
-    result = node.swarmd("start", name, "--", *idle_command(node, name))
+    result = node.ctl("start", name, "--", *idle_command(node, name))
     assert result.returncode == 0, result.stderr
     (pid,) = copies(node, name)
     return pid

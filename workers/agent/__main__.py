@@ -23,6 +23,7 @@ from swarmd.errors import CorruptStateError, SwarmError
 from swarmd.ipc.messages import (
     MANAGER,
     WORKER,
+    AgentProblem,
     CertificateRenewed,
     Managers,
     NodeChanged,
@@ -66,6 +67,8 @@ from workers.common.program import run_worker
 
 log = get_logger(__name__)
 _PEERS: Final = "list of managers"
+_EARLIER_AGENTS: Final = "earlier agents"
+_STABLE_SECONDS: Final = 10.0
 
 
 async def main(link: ParentLink) -> None:
@@ -225,11 +228,12 @@ async def run_agent(
             group.create_task(
                 serve_metrics(config.listen_metrics, tasks, lambda: dialer.role, clock)
             )
-            group.create_task(_handle_parent_messages(link, remotes, dialer, runtime))
+            group.create_task(_handle_parent_messages(link, remotes, dialer, runtime, problems))
             group.create_task(agent.run())
             await _wait_ready(agent, has_joined=bool(db.records) or state_dir.remotes.exists())
             status.report()
             link.report(Ready())
+            group.create_task(_clear_earlier_failures(problems, clock))
             await agent.wait_registered()
             problems.set(ProblemKind.STATE, "", source=_PEERS)  # The session replaces the file.
 
@@ -241,8 +245,13 @@ async def _wait_ready(agent: Agent, *, has_joined: bool) -> None:
         await agent.wait_registered()
 
 
+async def _clear_earlier_failures(problems: Problems, clock: Clock) -> None:
+    await clock.sleep(_STABLE_SECONDS)
+    problems.set(ProblemKind.PROCESSES, "", source=_EARLIER_AGENTS)
+
+
 async def _handle_parent_messages(
-    link: ParentLink, remotes: Remotes, dialer: Dialer, runtime: Runtime
+    link: ParentLink, remotes: Remotes, dialer: Dialer, runtime: Runtime, problems: Problems
 ) -> None:
     async for message in link.updates():
         if isinstance(message, Managers):
@@ -250,6 +259,8 @@ async def _handle_parent_messages(
         elif isinstance(message, CertificateRenewed):
             await dialer.reload()
             link.report(node_report(dialer.certificates, dialer.role))
+        elif isinstance(message, AgentProblem):
+            problems.set(ProblemKind.PROCESSES, message.reason, source=_EARLIER_AGENTS)
         else:
             runtime.handle(message)
 

@@ -39,7 +39,9 @@ def check_node(config: NodeConfig) -> Iterator[Finding]:
     fix = "correct the cause, which `swarmd logs` may describe further; the node keeps retrying"
     for problem in report.problems:
         yield (warning if problem["warning"] else error)(problem["message"], fix)
-    if not report.problems:
+    if report.is_blocked:
+        yield error(report.facts["obstacle"], fix)
+    elif not report.problems:
         yield ok("the node reports no problem") if report.alive else skipped("it is not running")
 
 

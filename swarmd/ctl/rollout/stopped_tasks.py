@@ -33,13 +33,11 @@ async def wait_for_tasks_to_stop(
                 changed.clear()
                 tasks = await list_tasks(control, service_ids=service_ids)
                 remaining = [task for task in tasks if task.status.state <= api.TaskState.RUNNING]
-                down = {
-                    node.id: display_name(node) for node in await _down_nodes(control, remaining)
-                }
+                down = {node.id: node for node in await _down_nodes(control, remaining)}
                 if all(task.node_id in down for task in remaining):
-                    _warn_unreachable(remaining, sorted(set(down.values())))
+                    _warn_unreachable(remaining, sorted(set(map(display_name, down.values()))))
                     stops.warn()
-                    return 0
+                    return 1 if any(map(nodes.leads_without_agent, down.values())) else 0
                 try:
                     async with time_limit(_POLL_SECONDS):
                         await changed.wait()

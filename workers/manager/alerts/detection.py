@@ -7,7 +7,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, services, times
-from swarmd.api.conditions import UpdateCondition
+from swarmd.api.conditions import NodeCondition, UpdateCondition
 from swarmd.api.display.words import counted
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import node_loss
@@ -24,6 +24,8 @@ PROBLEM: Final = "problem-"
 """The prefix of the names of the topics for node problems."""
 DOMAIN: Final = "domain-"
 """The prefix of the names of the topics for certificates."""
+AGENT_SECONDS: Final = 40.0
+"""How long a node may wait for its agent without an alert."""
 _REMINDER_DAYS: Final = 7
 _MAX_MESSAGE_CHARS: Final = 500
 RESOLVED: Final = "resolved"
@@ -61,6 +63,24 @@ def observe_node(node: api.Node) -> Iterator[Observation]:
         problems = node_problems.of(node)
         for kind in ProblemKind:
             yield _node_problem(node.id, name, kind, problems.get(kind, ""))
+
+
+def awaits_agent(node: api.Node) -> bool:
+    """Return whether a node lacks its agent, and missed heartbeats would not report that soon.
+
+    That is the case after an announced restart, and if only the manager returns after a shutdown.
+    """
+    is_back = node.manager_status.leader and NodeCondition.SHUT_DOWN.holds(node.status)
+    return is_back or NodeCondition.RESTARTING.holds(node.status)
+
+
+def missing_agent(node: api.Node) -> Observation:
+    """Return the problem of a node that has waited too long. It ends once the node is ready."""
+    message = (
+        "its agent is not running, so nothing restarts its programs; see `swarmd status` there"
+    )
+    name = node.description.hostname or node.id
+    return _node_problem(node.id, name, ProblemKind.PROCESSES, message)
 
 
 def _node_problem(node_id: str, name: str, kind: ProblemKind, message: str) -> Observation:

@@ -53,6 +53,7 @@ class AlertMonitor:
         self._states = StateCache(store)
         self._timers: dict[str, outages.Timers] = {}
         self._rechecks = Deadlines()
+        self._awaited_agents = Deadlines()
 
     async def run(self) -> None:
         """Queue alerts until cancelled."""
@@ -94,7 +95,7 @@ class AlertMonitor:
         since = delivery.enabled_at(tx, self._clock.now())
         for node in tx.nodes.find():
             with self._guard:
-                self._observe(detection.observe_node(node))
+                self._observe_node(node)
         for service in tx.services.find():
             self._services_to_check.add(service.id)
             if times.seconds(service.meta.updated_at) > since:
@@ -132,11 +133,23 @@ class AlertMonitor:
         elif isinstance(changed, api.Node):
             self._services_to_check.update(item.id for item in self._store.view().services.find())
             if isinstance(event, Updated):
-                self._observe(detection.observe_node(changed))
+                self._observe_node(changed)
         else:
             self._services_to_check.add(changed.id)
             if isinstance(event, Updated) and changed.update_status != event.old.update_status:
                 self._observe(detection.observe_status(changed))
+
+    def _observe_node(self, node: api.Node) -> None:
+        self._observe(detection.observe_node(node))
+        if not detection.awaits_agent(node):
+            self._awaited_agents.set(node.id, None)
+        elif node.id not in self._awaited_agents:
+            self._awaited_agents.set(node.id, self._clock.monotonic() + detection.AGENT_SECONDS)
+
+    def _check_agents(self) -> None:
+        for node_id in self._awaited_agents.take(self._clock.monotonic()):
+            if (node := self._store.view().nodes.get(node_id)) and detection.awaits_agent(node):
+                self._observe([detection.missing_agent(node)])
 
     def _active_event(self, service_id: str) -> str:
         topic = self._store.view().alerts.get(f"{detection.HEALTH}/{service_id}")
@@ -152,6 +165,7 @@ class AlertMonitor:
         while True:
             self._changed.clear()
             started = self._clock.monotonic()
+            self._check_agents()
             await self._check_services()
             pause = max(_MIN_PAUSE_SECONDS, _PAUSE_FACTOR * (self._clock.monotonic() - started))
             if error := await self._write():
@@ -160,7 +174,9 @@ class AlertMonitor:
                 await self._clock.sleep(_RETRY_SECONDS)
                 self._scan()
             await self._clock.sleep(min(pause, _RETRY_SECONDS))
-            first = self._rechecks.first
+            first = min(
+                filter(None, (self._rechecks.first, self._awaited_agents.first)), default=None
+            )
             seconds = None if first is None else max(0.0, first - self._clock.monotonic())
             if any(topic.unsent for topic in self._store.view().alerts.find()):
                 seconds = _POLL_SECONDS

@@ -271,11 +271,13 @@ def _evaluate_stop(tx: ReadTx, service: api.Service, member: Deployment.Member) 
     remaining = [task for task in current if task.status.state <= api.TaskState.RUNNING]
     if count := sum(start_order.may_be_running(tx, task) for task in remaining):
         return Status(service, Progress(Verdict.WAITING, 0, count, goal="stopped"))
-    if hosts := sorted(
-        {hostname_of(tx, task.node_id) for task in remaining if tasks.is_assigned(task)}
-    ):
+    node_ids = {task.node_id for task in remaining if tasks.is_assigned(task)}
+    if hosts := sorted({hostname_of(tx, node_id) for node_id in node_ids}):
         name = service.spec.annotations.name
         warning = f"{', '.join(hosts)} cannot be reached; {name} may still be running there"
+    if any(nodes.leads_without_agent(tx.nodes.get(node_id)) for node_id in node_ids):
+        reason = "it keeps running until its node's agent works again"
+        return Status(service, Progress(Verdict.FAILED, 0, 1, reasons=(reason,), is_final=True))
     return Status(service, Progress(Verdict.CONVERGED, 0, 0, is_final=True), warning)
 
 

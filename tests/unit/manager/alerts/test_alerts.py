@@ -10,6 +10,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import conditions, labels, tasks, times
+from swarmd.api.conditions import NodeCondition
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
@@ -166,6 +167,34 @@ async def test_flapping_node_is_reported_once_per_interval_and_ends_in_its_final
     await cluster.run_for(400)
     assert cluster.events[2:] == ["node.down"]
     assert cluster.sent[2]["count"] == 5
+
+
+@pytest.mark.parametrize(
+    ("state", "condition", "is_leader", "alerts"),
+    [
+        (NodeState.UNKNOWN, NodeCondition.RESTARTING, False, 1),
+        (NodeState.DOWN, NodeCondition.SHUT_DOWN, True, 1),
+        (NodeState.DOWN, NodeCondition.SHUT_DOWN, False, 0),
+    ],
+)
+async def test_missing_agent_is_reported_within_a_minute(
+    cluster, state, condition, is_leader, alerts
+):
+    node = await new_node(cluster)
+
+    async def stay(seconds, **status):
+        def change(node):
+            node.status.CopyFrom(api.NodeStatus(**status))
+            node.manager_status.leader = is_leader
+
+        await edit(cluster.store, node, change)
+        await cluster.run_for(seconds, steps=seconds)
+
+    for seconds, expected in ((30, 0), (30, 0), (50, alerts)):
+        await stay(seconds, state=state, message=condition.text())
+        assert cluster.events.count("node.degraded") == expected
+        await stay(2, state=NodeState.READY)
+    assert cluster.events.count("node.problem-resolved") == alerts
 
 
 async def test_each_node_problem_is_reported_and_resolved(cluster):
