@@ -24,7 +24,7 @@ class ProblemKind(StrEnum):
     STORAGE = "storage"
     """The task database or task files cannot be written, or the disk is stalled."""
     PROCESSES = "processes"
-    """supervisord is unreachable, or cannot fork or open files."""
+    """supervisord is unreachable or cannot fork or open files, or the agent keeps crashing."""
     CONTAINERS = "containers"
     """Docker Engine is unreachable."""
     NETWORK = "network"
@@ -36,7 +36,7 @@ class ProblemKind(StrEnum):
     DISK_SPACE = "disk-space"
     """A file system is nearly full."""
     STATE = "state"
-    """A damaged file was set aside."""
+    """A damaged file was set aside, or a program ran twice."""
 
     @property
     def is_repeated_failure(self) -> bool:
