@@ -1,0 +1,71 @@
+"""Redis and gunicorn run once on Debian 13, however the packaged node starts and stops."""
+
+import pytest
+
+pytestmark = pytest.mark.timeout(1200)
+STACK = """
+services:
+  redis:
+    image: host
+    command: redis-server --dir /srv/shop
+  web:
+    image: host
+    command: gunicorn --bind 127.0.0.1:8000 wsgiref.simple_server:demo_app
+    depends_on: [redis]
+"""
+# Each copy of a program has its own process group.
+WATCH = """
+while sleep 0.05; do
+  ps -C redis-server,gunicorn -o stat=,pgid=,comm= | awk '!/^Z/ {print $2, $3}' | sort -u |
+    cut -d' ' -f2 | sort | uniq -d >>/srv/doubled
+done
+"""
+RUN = "setsid -f swarmd run </dev/null >>/srv/run.log 2>&1"
+CTRL_C = "kill -INT $(cat /var/lib/swarmd/swarmd.lock); flock /var/lib/swarmd/swarmd.lock true"
+KILL_NODE = "kill -9 $(cat /var/lib/swarmd/swarmd.lock)"
+KILL_SUPERVISORD = "kill -9 $(ps -C redis-server -o ppid=)"
+
+
+@pytest.fixture(scope="module")
+def layered():
+    return True
+
+
+def working_pids(server):
+    server.wait("swarmd status --check shop && redis-cli ping && curl -fs 127.0.0.1:8000")
+    server.wait("swarmd exec shop_redis -- true")  # The agent controls the process.
+    pids = server.check("ps -C redis-server,gunicorn -o pid=").split()
+    assert len(pids) == 3, "Redis, and gunicorn with one worker"
+    assert (server.tree / "srv/doubled").read_text() == ""
+    return pids
+
+
+def kill_and_wait(server, command, pids):
+    server.check(command)
+    server.wait(f"! ps -p {','.join(pids)}")
+    return working_pids(server)
+
+
+def test_programs_never_run_twice(cloud):
+    server = cloud.add_server("box", "10.0.0.1")
+    server.check("apt update; apt install redis-server gunicorn /srv/dist/swarmd_*.deb")
+    server.check("systemctl disable --now redis-server; mkdir /srv/shop")
+    (server.tree / "srv/shop/stack.yml").write_text(STACK)
+    (server.tree / "srv/watch").write_text(WATCH)
+    server.check(f"systemd-run sh /srv/watch; {RUN}")
+    server.wait("swarmd status")
+    server.check("cd /srv/shop; swarmd deploy stack.yml")
+    pids = working_pids(server)
+    for step in (f"{CTRL_C}; swarmd start", "swarmd stop; systemctl start swarmd", KILL_NODE):
+        server.check(step)
+        assert working_pids(server) == pids, step
+    assert server.check("ps -o unit= $(ps -C redis-server -o ppid=)").strip() == "swarmd.service"
+
+    pids = kill_and_wait(server, KILL_SUPERVISORD, pids)  # The unit's supervisord takes over.
+    for step in (f"swarmd stop; {RUN}", f"{KILL_NODE}; swarmd start"):
+        server.check(step)
+        assert working_pids(server) == pids, step
+    pids = kill_and_wait(server, KILL_SUPERVISORD, pids)
+    kill_and_wait(server, f"systemctl stop swarmd; {RUN}", pids)
+    server.check(f"{CTRL_C}; systemctl start swarmd; systemctl stop swarmd")
+    assert server.run("ps -C redis-server,gunicorn")[0] == 1
