@@ -182,6 +182,7 @@ class Program(_message.Message):
     HAS_CRASHED_FIELD_NUMBER: _builtins.int
     SAID_FIELD_NUMBER: _builtins.int
     DETAILS_FIELD_NUMBER: _builtins.int
+    IS_ENDPOINT_FIELD_NUMBER: _builtins.int
     stack: _builtins.str
     up_since: _builtins.float
     """When the youngest running replica started."""
@@ -193,6 +194,8 @@ class Program(_message.Message):
     """Set if `state.last_failure` is the cause of that."""
     said: _builtins.str
     """The line of that failure's output that is most likely to explain it."""
+    is_endpoint: _builtins.bool
+    """Whether it is the Supervisor endpoint of a stack, and so not one of the user's programs."""
     @_builtins.property
     def state(self) -> _states_pb2.ServiceState: ...
     @_builtins.property
@@ -209,10 +212,11 @@ class Program(_message.Message):
         has_crashed: _builtins.bool = ...,
         said: _builtins.str = ...,
         details: Global___Program.Details | None = ...,
+        is_endpoint: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "state", b"state"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "has_crashed", b"has_crashed", "is_down", b"is_down", "last_run_at", b"last_run_at", "next_run_at", b"next_run_at", "said", b"said", "stack", b"stack", "state", b"state", "up_since", b"up_since"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "has_crashed", b"has_crashed", "is_down", b"is_down", "is_endpoint", b"is_endpoint", "last_run_at", b"last_run_at", "next_run_at", b"next_run_at", "said", b"said", "stack", b"stack", "state", b"state", "up_since", b"up_since"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -11,6 +11,7 @@ from swarmd.api.protos.states_pb2 import ListStatesRequest, ReplicaState, Servic
 from swarmd.api.replicas import failures
 from swarmd.api.replicas.state import PROBLEMS, SEVERITY, WORKING, Replica, State
 from swarmd.api.replicas.summary import Summary
+from swarmd.system import endpoint_variables
 
 
 def select(summaries: Iterable[Summary], request: ListStatesRequest) -> Iterator[ServiceState]:
@@ -50,6 +51,7 @@ def program(summary: Summary, replica: Replica | None = None, limit: int = 0) ->
         ),
         last_run_at=started_at,
         is_down=is_down,
+        is_endpoint=endpoint_variables.is_endpoint(service.spec.task.container.env),
         has_crashed=state.last_failure.at > started_at
         and state.state in (State.FAILING, State.FAILED, State.BACKOFF, State.PAUSED)
         and (worst is None or state.state == State.PAUSED or _last_exit_failed(worst)),

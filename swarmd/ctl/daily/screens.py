@@ -20,6 +20,7 @@ _TITLES: Final = ("NAME", "STATE", "UP", "UPTIME", "RESTARTS", "CPU", "MEMORY", 
 
 def verdict(programs: Sequence[Fields], problems: Sequence[str], *, is_local: bool) -> str:
     """Answer "is everything all right?". `problems` are those that no program has."""
+    programs = [item for item in programs if item.get("is_down") or not item.get("is_endpoint")]
     if down := sorted(program["state"]["name"] for program in programs if program.get("is_down")):
         total, verb = words.counted(len(programs), "program"), "have" if down[1:] else "has"
         problems = [*problems, f"{len(down)} of {total} {verb} a problem: {words.listed(down)}"]

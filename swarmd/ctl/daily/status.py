@@ -71,8 +71,10 @@ class Answer:
         return ExitStatus.STOPPED if any(map(self._is_stopped, self.targets)) else ExitStatus.CLEAN
 
     def _is_stopped(self, target: Fields) -> bool:
-        states = (program["state"] for program in self.programs)
-        own = {item["state"] for item in states if item["service_id"] in target["service_ids"]}
+        ids = target["service_ids"]
+        named = [item for item in self.programs if item["state"]["service_id"] in ids]
+        counted = [item for item in named if not item.get("is_endpoint")] or named
+        own = {item["state"]["state"] for item in counted}
         if not target.get("is_stack"):
             return not own.isdisjoint(("stopped", "exited"))
         return own - {"complete", "exited"} == {"stopped"}

@@ -23,9 +23,9 @@ from swarmd.api.runtime import secret_env
 from swarmd.api.settings import cluster_settings, kinds, option_support, options
 from swarmd.api.settings.options import OPTIONS, Option
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.supervisord.detection import ENDPOINT_VARIABLE
 from swarmd.errors import InvalidArgumentError
 from swarmd.rpc.lists import if_supported, read_list
+from swarmd.system.endpoint_variables import is_endpoint
 
 # Removing this option would separate a service from its data. Older nodes refuse to start it.
 _SAFE_IF_STOPPED: Final = OPTIONS["data_name"]
@@ -107,8 +107,7 @@ def _stack(service: api.Service) -> str:
 
 
 def _is_endpoint(service: api.Service) -> bool:
-    variables = (entry.partition("=")[0] for entry in service.spec.task.container.env)
-    return bool(_stack(service)) and ENDPOINT_VARIABLE in variables
+    return bool(_stack(service)) and is_endpoint(service.spec.task.container.env)
 
 
 def _check_options(

@@ -11,8 +11,6 @@ from swarmd.ctl.importers import sources
 from swarmd.ctl.settings import Settings
 from swarmd.errors import InvalidArgumentError, SwarmError
 
-ENDPOINT_VARIABLE: Final = "SUPERVISOR_ENDPOINT"
-"""The variable of the endpoint's service, which identifies the stack of such a file."""
 _SECTION: Final = re.compile(r"\[[\w-]+(:.+)?\]")
 
 

@@ -20,7 +20,6 @@ from swarmd.ctl.importers.directives import Section
 from swarmd.ctl.importers.draft import Service, restart_together, service_name
 from swarmd.ctl.importers.sources import ConversionError
 from swarmd.ctl.supervisord import checks, log_files, predecessor
-from swarmd.ctl.supervisord.detection import ENDPOINT_VARIABLE
 from swarmd.ctl.supervisord.predecessor import Predecessor
 from swarmd.ctl.supervisord.settings import (
     PASSWORD_VARIABLE,
@@ -33,6 +32,7 @@ from swarmd.errors import FailedPreconditionError, PermissionDeniedError
 from swarmd.launcher import swarmd_command
 from swarmd.state.mirror import read_report
 from swarmd.state.state_dir import StateDir
+from swarmd.system.endpoint_variables import ENDPOINT_VARIABLE
 from swarmd.text import is_unicode
 
 _REFERENCE: Final = re.compile(r"%\(ENV_(\w+)\)s")

@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from swarmd import api
-from swarmd.ctl.supervisord.detection import ENDPOINT_VARIABLE
 from swarmd.ctl.supervisord.predecessor import Predecessor
 from swarmd.errors import FailedPreconditionError
+from swarmd.system.endpoint_variables import ENDPOINT_VARIABLE
 from swarmd.system.file_access import User, as_user
 
 SERVICE: Final = "endpoint"

@@ -76,6 +76,18 @@ def test_swarmd_commands_are_seen_as_no_crash(site):
     assert site.node.task_processes() == {}
 
 
+def test_endpoint_does_not_count_as_a_program(site):
+    site.programs(web=SLEEP, db=SLEEP)
+    site.deploy()
+    assert site.shell.run("status").startswith("No problems: 2 programs running\n")
+    site.ctl("stop all")
+    assert site.shell.run("status").startswith("Nothing is running: 2 programs stopped\n")
+    site.shell.run("status supervisor", 3)
+    site.shell.run("status supervisor_endpoint")
+    site.shell.run("stop supervisor_endpoint")
+    site.shell.run("status supervisor_endpoint", 3)
+
+
 def test_programs_are_listed_while_the_manager_hangs(site):
     site.record_events()
     site.programs(web=SLEEP, job=f"{SLEEP}autorestart=false", manual=f"{SLEEP}autostart=false")

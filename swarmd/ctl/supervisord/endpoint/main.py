@@ -10,7 +10,6 @@ from supervisor import rpcinterface, web
 from supervisor.medusa.asyncore_25 import ExitNow
 
 from swarmd.ctl.supervisord import log_files
-from swarmd.ctl.supervisord.detection import ENDPOINT_VARIABLE
 from swarmd.ctl.supervisord.endpoint import limits
 from swarmd.ctl.supervisord.endpoint.cluster import Cluster
 from swarmd.ctl.supervisord.endpoint.daemon import Daemon
@@ -24,6 +23,7 @@ from swarmd.ctl.supervisord.settings import (
 from swarmd.ctl.supervisord.source import Options
 from swarmd.node.notify import notify
 from swarmd.system import trusted_paths
+from swarmd.system.endpoint_variables import ENDPOINT_VARIABLE
 
 
 @click.command(hidden=True)
