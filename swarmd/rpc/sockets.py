@@ -242,10 +242,15 @@ def _describe_listener(path: Path) -> str:
         probe.settimeout(_PROBE_TIMEOUT_SECONDS)
         try:
             probe.connect(str(path))
-            credentials = probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEERCRED.size)
+            return f"another process (pid {peer_pid(probe)})"
         except OSError:
             return "another process"
-    return f"another process (pid {_PEERCRED.unpack(credentials)[0]})"
+
+
+def peer_pid(connection: socket.socket) -> int:
+    """Return the PID at the other end of a Unix socket, or raise OSError."""
+    credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEERCRED.size)
+    return int(_PEERCRED.unpack(credentials)[0])
 
 
 def peer_user(connection: socket.socket) -> str:

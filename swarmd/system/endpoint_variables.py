@@ -5,6 +5,8 @@ from typing import Final
 
 ENDPOINT_VARIABLE: Final = "SUPERVISOR_ENDPOINT"
 """The variable of the endpoint's service, which identifies the stack of a supervisord.conf."""
+PLUGIN_VARIABLE: Final = "SWARMD_SUPERVISOR_URL"
+"""The URL of the supervisord that runs the endpoint. Plugins before 0.7.0 do not set it."""
 
 
 def is_endpoint(environment: Iterable[str]) -> bool:

@@ -3,7 +3,9 @@
 from pathlib import Path
 from typing import Final
 
+STATE: Final = 0
 PARENT: Final = 1
+FLAGS: Final = 6
 START_TIME: Final = 19
 
 

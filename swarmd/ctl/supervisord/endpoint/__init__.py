@@ -8,6 +8,7 @@ programs are replaced, by views of the stack's replicas.
     groups.py     the groups of the stack's services
     interface.py  the XML-RPC methods that differ from Supervisor's
     limits.py     the limits on requests and connections
+    callers.py    the command with which a program stops itself
     process.py    one replica as a Supervisor process, and its events
     states.py     the Supervisor state of a replica
     cluster.py    follows the stack and calls the manager, in a second thread

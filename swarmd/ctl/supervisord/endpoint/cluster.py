@@ -97,6 +97,11 @@ class Cluster:
         finally:
             self.receive()
 
+    def as_node(self, function: Callable[[], T]) -> T:
+        """Run a blocking function with the node's rights, or raise TimeoutError."""
+        future = asyncio.run_coroutine_threadsafe(asyncio.to_thread(function), self._loop)
+        return future.result(_CALL_SECONDS)
+
     def _replace(self, services: Iterable[api.Service], found: Sequence[api.Task]) -> None:
         for task in () if self.has_manager else found:  # the agent may not have reconnected yet
             saved = self.tasks[task.service_id].get(task.id, task)

@@ -16,11 +16,12 @@ from supervisor.states import SupervisorStates
 from supervisor.supervisord import Supervisor
 
 from swarmd import api
+from swarmd.api import defaults
 from swarmd.api.lifecycle import stopping
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.supervisord import log_files, operations, programs
 from swarmd.ctl.supervisord.checks import Checks
-from swarmd.ctl.supervisord.endpoint import limits
+from swarmd.ctl.supervisord.endpoint import callers, limits
 from swarmd.ctl.supervisord.endpoint.cluster import Cluster
 from swarmd.ctl.supervisord.endpoint.groups import Group, Groups
 from swarmd.ctl.supervisord.endpoint.process import Process
@@ -30,6 +31,7 @@ from swarmd.errors import SwarmError
 
 _ADD_SECONDS: Final = 10.0
 _REREAD_SECONDS: Final = 30.0
+_CALLER_SECONDS: Final = 600.0  # in addition to the time that all programs may need to stop
 
 
 @dataclass(slots=True)
@@ -103,6 +105,26 @@ class Daemon(Supervisor):  # type: ignore[misc]
             self._changes.append(Change(operation))
         self._changes[-1].selection[process.service.spec.annotations.name].add(process.member.slot)
         return self._changes[-1]
+
+    def spare_caller(self, only: Process | None = None) -> None:
+        """Let the current client finish its command, before it stops one process or all of them."""
+        channel, cluster = limits.Channel.current, self.cluster
+        try:
+            if channel.caller is None:
+                channel.caller = {}  # a failure is not repeated for each program
+                groups = (item for item in self.process_groups.values() if isinstance(item, Group))
+                processes = (item for group in groups for item in group.processes.values())
+                tasks = [
+                    item.view.task for item in processes if item.is_alive and item.view.task.id
+                ]
+                channel.caller = cluster.as_node(partial(callers.find, channel.socket, tasks))
+            for task_id, pids in channel.caller.items() if cluster.has_manager else ():
+                stop_time = sum(defaults.stop_grace(spec.task) for spec in self._deployed())
+                seconds = stop_time + _CALLER_SECONDS
+                is_own = only is None or only.view.task.id == task_id
+                cluster.as_node(partial(callers.spare, task_id, pids, seconds, from_stop=is_own))
+        except (OSError, SwarmError) as error:
+            self.options.logger.warn(f"a client may be stopped with its program: {error}")
 
     def stop_now(self, processes: Iterable[Any]) -> None:
         """Store the stop of the replicas among these processes, or raise SwarmError."""
@@ -216,11 +238,13 @@ class Daemon(Supervisor):  # type: ignore[misc]
                 self._remove(name)
                 del self._groups.hidden[name]
 
-    def reload(self) -> None:
+    def reload(self, *, has_client: bool = False) -> None:
         """Begin to replace every group with its current definition. An invalid file stops none."""
         added, _, removed = self.reread()
         if self._source and (refusal := self._describe_fixed(self._source)):
             raise SwarmError(refusal)
+        if has_client:
+            self.spare_caller()
         self.stop_now(
             item for group in self.process_groups.values() for item in group.processes.values()
         )

@@ -111,6 +111,7 @@ class Interface(Original):  # type: ignore[misc]
         if process.state not in RUNNING_STATES:
             self._end_retries([process])
             raise RPCError(Faults.NOT_RUNNING, name)
+        self.supervisord.spare_caller(process)
         change = self.supervisord.request(operations.stop, process)
         return _deferred(_stopped(change, process, name, wait))
 
@@ -143,11 +144,12 @@ class Interface(Original):  # type: ignore[misc]
 
     @_override(Faults.CANT_REREAD)
     def restart(self) -> bool:
-        self.supervisord.reload()
+        self.supervisord.reload(has_client=True)
         return True
 
     @_override()
     def shutdown(self) -> bool:
+        self.supervisord.spare_caller()
         cluster = self.supervisord.cluster
         stop = partial(operations.begin, action=Deployment.STOP, service_ids=list(cluster.services))
         cluster.call(stop)

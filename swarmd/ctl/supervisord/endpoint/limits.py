@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from supervisor.http import deferring_http_channel
 from supervisor.medusa.asyncore_25 import socket_map
@@ -19,6 +19,10 @@ class Channel(deferring_http_channel):  # type: ignore[misc]
     """A connection. At the limit, a new one replaces the one that has been idle for longest."""
 
     ac_out_buffer_size = 1 << 16
+    current: ClassVar["Channel"]
+    """The connection that is being served. Supervisor does not pass it to the methods."""
+    caller: dict[str, list[int]] | None = None
+    """The result of `callers.find`, once the current request has needed it."""
 
     def __init__(self, server: Any, *arguments: Any) -> None:
         others = [channel for channel in _channels() if channel.server is server]
@@ -34,7 +38,12 @@ class Channel(deferring_http_channel):  # type: ignore[misc]
             if len(self.in_buffer) > MAX_HEADER_BYTES:
                 self._refuse(f"431 Headers are limited to {MAX_HEADER_BYTES >> 10} KiB")
 
+    def refill_buffer(self) -> None:
+        Channel.current = self  # a deferred response continues here
+        super().refill_buffer()
+
     def found_terminator(self) -> None:
+        Channel.current, self.caller = self, None
         if not self._is_refused:
             super().found_terminator()
             length = self.get_terminator()

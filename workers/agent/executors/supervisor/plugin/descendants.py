@@ -13,6 +13,7 @@ from typing import Final
 from workers.agent.executors.supervisor.leftovers import oldest_orphan, orphans
 from workers.agent.executors.supervisor.plugin.process_scanner import ProcessScanner
 from workers.agent.executors.supervisor.plugin.run_steps import KILL_TIMEOUT, Event, Phase
+from workers.agent.executors.supervisor.plugin.spared import Spared
 from workers.agent.executors.supervisor.plugin.task import TaskProcess
 
 _KILL_POLL_SECONDS: Final = 0.01
@@ -26,6 +27,7 @@ class _Phase(enum.Enum):
     STOPPING = enum.auto()
     KILLING = enum.auto()
     ABANDONED = enum.auto()  # reported as gone after the timeout, but still being killed
+    SPARING = enum.auto()  # reported as gone, but the command that stopped it may still finish
 
 
 @dataclass(slots=True)
@@ -70,6 +72,10 @@ class Descendants:
         """Stop watching a task, because it is about to run again or cannot be watched."""
         self._watches.pop(task_id, None)
 
+    def spared(self) -> list[Spared]:
+        """Return what is spared of the watched tasks, including those that were removed."""
+        return [watch.process.spared for watch in self._watches.values() if watch.process.spared]
+
     def check(self) -> float | None:
         """Check the tasks that are due, and return the seconds until the next call, if any."""
         now = time.monotonic()
@@ -79,6 +85,8 @@ class Descendants:
                     self._check_running(watch)
                 elif watch.phase is _Phase.STOPPING:
                     self._check_stopping(watch)
+                elif watch.phase is _Phase.SPARING:
+                    self._check_spared(watch)
                 else:
                     self._kill(watch)
         # A watch that is still due waits for a scan, which normally ends the wait itself.
@@ -95,6 +103,10 @@ class Descendants:
         if process.resources.cgroup:
             return process.resources.cgroup.members()
         return self._scanner.pids(process.settings.id, since=watch.due)
+
+    def _unspared(self, watch: _Watch) -> list[int] | None:
+        pids, spared = self._members(watch), watch.process.spared
+        return spared.others(pids) if spared and pids else pids
 
     def _check_running(self, watch: _Watch) -> None:
         process, pids = watch.process, self._members(watch)
@@ -115,7 +127,7 @@ class Descendants:
         A parent is expected to stop its own children, so they are signalled only after it exits.
         """
         process, now = watch.process, time.monotonic()
-        if pids := self._members(watch):
+        if pids := self._unspared(watch):
             process.record_remaining(pids)
             as_group = (
                 process.findings.survivors
@@ -132,6 +144,26 @@ class Descendants:
             if not watch.signalled and (killing := self._watches.get(process.settings.id)):
                 killing.due = watch.due  # An exit without children needs no second scan.
 
+    def _check_spared(self, watch: _Watch) -> None:
+        """Wait for the rest of an ended task. After its deadline, stop it as a task is stopped."""
+        process, spared, now = watch.process, watch.process.spared, time.monotonic()
+        assert spared is not None
+        if (members := self._members(watch)) is None:
+            return
+        if now >= spared.deadline:
+            spared.add_descendants()
+        pids, watch.due = {*members, *spared.running()}, now + _RUN_POLL_SECONDS
+        if pids and now >= spared.deadline and not watch.signalled:
+            process.config.options.warn(
+                f"stopping the last processes of task {process.settings.id}"
+            )
+            watch.signalled, watch.began = pids, now
+            _send_signal(pids, process.settings.stop_signal)
+        elif not pids or (watch.signalled and now >= watch.began + process.settings.grace_seconds):
+            _send_signal(pids, signal.SIGKILL)
+            process.spared = None
+            self.kill(process)
+
     def _kill(self, watch: _Watch) -> None:
         process, was_abandoned = watch.process, watch.phase is _Phase.ABANDONED
         if self._kill_members(watch):
@@ -144,18 +176,21 @@ class Descendants:
                 )
         else:
             return
+        if process.spared:
+            self._watch(process, _Phase.SPARING)
         if not was_abandoned:
             self._on_gone(process)
 
     def _kill_members(self, watch: _Watch) -> bool:
         """Send SIGKILL to the task's processes. Return whether it had none."""
         process = watch.process
-        if (group := process.resources.cgroup) is None:
-            if not (pids := self._scanner.pids(process.settings.id, since=watch.due)):
+        if group := process.resources.cgroup:
+            process.findings.out_of_memory = process.findings.out_of_memory or group.out_of_memory()
+        if group is None or process.spared:
+            if not (pids := self._unspared(watch)):
                 return pids is not None
             _send_signal(set(pids), signal.SIGKILL)
         elif group.is_empty():
-            process.findings.out_of_memory = process.findings.out_of_memory or group.out_of_memory()
             if group.remove():
                 return True
         else:

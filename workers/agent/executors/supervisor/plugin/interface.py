@@ -120,6 +120,20 @@ class SwarmdInterface:
         """
         return self._apply_each(json.loads(ids), str, self._tasks.remove)
 
+    def spareProcesses(
+        self, task_id: str, pids: list[int], seconds: float, from_stop: bool
+    ) -> bool:
+        """Let some processes of a task and their descendants outlive it.
+
+        @param string task_id     The task, which is ignored if it is unknown
+        @param array pids         The processes
+        @param double seconds     The time after which they are stopped too
+        @param boolean from_stop  Whether they outlive a requested stop, and not only an exit
+        @return boolean result    Always true
+        """
+        self._tasks.spare(task_id, pids, seconds, from_stop=from_stop)
+        return True
+
     def changes(self, boot: str, number: int, notify_path: str) -> str:
         """Return the changes since the previous call, and subscribe to the next change.
 
@@ -174,7 +188,7 @@ class SwarmdInterface:
         self._tasks.stop_all(remove=True)
 
         def poll() -> Any:
-            return NOT_DONE_YET if self._tasks.processes else True
+            return True if self._tasks.is_empty else NOT_DONE_YET
 
         poll.delay = 0.1  # type: ignore[attr-defined]
         return poll
@@ -184,7 +198,7 @@ class SwarmdInterface:
 
         @return boolean result    Whether supervisord is shutting down
         """
-        if self._tasks.processes or self._supervisord.process_groups:
+        if not self._tasks.is_empty or self._supervisord.process_groups:
             return False
         self._supervisord.options.mood = SupervisorStates.SHUTDOWN
         return True

@@ -37,6 +37,7 @@ from workers.agent.executors.supervisor.plugin.output import TaskOutput
 from workers.agent.executors.supervisor.plugin.process_table import EVENTS
 from workers.agent.executors.supervisor.plugin.run_steps import Action, Event, Phase, Run
 from workers.agent.executors.supervisor.plugin.runtime_directories import RuntimeDirectories
+from workers.agent.executors.supervisor.plugin.spared import OutputSink, Spared
 from workers.agent.executors.supervisor.plugin.spawner import Spawner
 from workers.agent.executors.supervisor.plugin.stop_command import StopCommand
 from workers.agent.executors.supervisor.plugin.task_config import TaskConfig
@@ -109,6 +110,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
     event_map = EVENTS
     stopped_by_operator = False  # through supervisord's own API instead of by the agent
     pending_restart: PendingRestart | None = None
+    spared: Spared | None = None
 
     def __init__(self, options: Any, settings: ProgramSettings, owner: Owner) -> None:
         super().__init__(TaskConfig(options, settings))
@@ -130,6 +132,9 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         return self.run.phase is Phase.ENDED
 
     def handle(self, event: Event) -> None:
+        is_stop = event in (Event.STOP, Event.KILL) and self.run.phase <= Phase.RUNNING
+        if is_stop and self.spared and not self.spared.survives_stop:
+            self.spared = None
         self.run, action = run_steps.next_step(self.run, event, time.monotonic())
         if action is not None:
             self._ACTIONS[action](self)
@@ -392,13 +397,13 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
 
     def _kill(self) -> None:
         self.resources.close_stop_command()
-        if self.resources.cgroup:
+        if self.resources.cgroup and not self.spared:
             self.resources.cgroup.kill()
         if self.run.reaped_pid:
             self.handle(Event.ALL_EXITED)
         else:
             self._report_stopping()
-            self._send(signal.SIGKILL, to_group=True)
+            self._send(signal.SIGKILL, to_group=not self.spared)
 
     def _kill_overdue(self) -> None:
         self.config.options.warn(f"killing {self.config.name} ({self.pid}) with SIGKILL")
@@ -416,13 +421,16 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         groups = {self.pid, self.run.reaped_pid}
         if main_process.exists(self.run.reaped_pid):  # Another process has its number by now.
             groups.remove(self.run.reaped_pid)
+        kill_group = self.spared.signal_others if self.spared else os.killpg
         for group in groups - {0}:
             with contextlib.suppress(ProcessLookupError, PermissionError):
-                os.killpg(group, signal.SIGKILL)
+                kill_group(group, signal.SIGKILL)
         self.state, self.findings.survivors = self._announced_state, []
         self.resources.close_stop_command()
         self.owner.dispatchers.remove(self.dispatchers)
         dispatchers = list(self.dispatchers.values())
+        for stream in ("stdout", "stderr") if self.spared else ():
+            OutputSink(self.pipes[stream], self.owner.dispatchers)
         super().finish(self.pid, self.findings.wait_status)
         self._close_logs(dispatchers)
         if self.state == ProcessStates.EXITED and not self.findings.wait_status:

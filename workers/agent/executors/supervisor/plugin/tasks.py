@@ -19,6 +19,7 @@ from supervisor import events
 from supervisor.medusa.asyncore_25 import ExitNow
 from supervisor.states import ProcessStates, SupervisorStates
 
+from swarmd.system.endpoint_variables import ENDPOINT_VARIABLE, PLUGIN_VARIABLE
 from workers.agent.executors.supervisor.cgroup import CgroupTree
 from workers.agent.executors.supervisor.leftovers import sweep
 from workers.agent.executors.supervisor.messages import (
@@ -42,6 +43,7 @@ from workers.agent.executors.supervisor.plugin.runtime_directories import (
     RuntimeDirectories,
 )
 from workers.agent.executors.supervisor.plugin.shutdown import stop_node_first
+from workers.agent.executors.supervisor.plugin.spared import Spared
 from workers.agent.executors.supervisor.plugin.spawner import Spawner
 from workers.agent.executors.supervisor.plugin.task import TaskProcess
 from workers.agent.executors.supervisor.plugin.wakeup import Wakeup
@@ -97,6 +99,10 @@ class Tasks:
         events.subscribe(events.SupervisorStoppingEvent, self._on_stopping)
         supervisord.runforever = partial(self._run_loop, supervisord.runforever)
 
+    @property
+    def is_empty(self) -> bool:
+        return not (self.processes or self._descendants.spared())
+
     def info(self, version: str) -> HostInfo:
         return HostInfo(
             version=version,
@@ -118,6 +124,8 @@ class Tasks:
 
     def add(self, settings: ProgramSettings) -> None:
         if settings.id not in self.processes:
+            if ENDPOINT_VARIABLE in settings.environment:
+                settings.environment[PLUGIN_VARIABLE] = self._supervisord.options.serverurl or ""
             process = TaskProcess(self._supervisord.options, settings, self)
             self._groups.add(process)
             self.processes[settings.id] = process
@@ -147,7 +155,18 @@ class Tasks:
             self._to_remove.add(task_id)
             self._wakeup.now()
 
+    def spare(self, task_id: str, pids: list[int], seconds: float, *, from_stop: bool) -> None:
+        process = self.processes.get(task_id)
+        if process and (process.spared or process.run.phase < Phase.EXITED):
+            process.spared = process.spared or Spared()
+            process.spared.add(pids)
+            process.spared.survives_stop |= from_stop
+            process.spared.deadline = time.monotonic() + seconds
+
     def stop_all(self, *, remove: bool) -> None:
+        of_known = (process.spared for process in self.processes.values() if process.spared)
+        for spared in (*of_known, *self._descendants.spared()):
+            spared.deadline = 0.0
         for task_id in list(self.processes):
             self.stop(task_id)
         if remove:
