@@ -9,7 +9,7 @@ import pytest
 
 from swarmd.node.signals import Request, RequestQueue, listen_for_signals, watch_supervisord
 
-SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1)
 
 
 @pytest.fixture
