@@ -22,7 +22,7 @@ _REBOOT: Final = re.compile(
     cls=SwarmCommand,
     examples="""
     swarmctl node roll --reboot --dry-run
-    swarmctl node roll --reboot -- 'apt-get update && apt-get -y upgrade'
+    swarmctl node roll --reboot -- 'apt-get update && apt-get -y --with-new-pkgs upgrade'
     swarmctl node roll --package swarmd_0.6.0_amd64.deb
     """,
 )

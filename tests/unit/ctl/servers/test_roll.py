@@ -88,7 +88,7 @@ def test_quorum_needs_three_managers(count, is_lost):
 @pytest.mark.parametrize(
     ("command", "version", "restarts"),
     [
-        ("apt-get -y upgrade", "", False),
+        ("apt-get -y --with-new-pkgs upgrade", "", False),
         ("swarmd doctor", "", False),
         ("apt-get -y install etcd-server && swarmd restart", "", True),
         ("apt install --allow-downgrades ./swarmd_0.5.0_amd64.deb", "0.5.0", True),
