@@ -10,10 +10,12 @@ from tests.integration.data.cluster import (
     directory,
     join,
     listed,
+    refusal,
     swarmd,
     wait_error,
     wait_starts,
 )
+from tests.support.advice import follow
 from tests.support.cluster import RealNode, wait
 from tests.support.paths import ROOT
 from tests.support.releases import UpgradableNode, check_out, install_release, switch_release
@@ -39,6 +41,35 @@ def test_replica_returns_after_removal_and_rejoin(one, two):
     ctl(one, "data", "rm", "db.1", "two")
     assert not directory(two, "db").exists()
     assert listed(one, "db") == {}
+
+
+def test_replica_returns_after_rejoin_under_a_reused_hostname(one, two):
+    def remove(node):
+        swarmd(node, "leave")
+        ctl(one, "node", "rm", "--force", "two")
+
+    create(one, "db", on="two")
+    wait(lambda: listed(one, "db") == {"two": "current"})
+    remove(two)
+    with RealNode("--hostname=two") as new:
+        join(new, one)
+        ctl(one, "data", "move", "--empty", "db.1", "two")
+        wait_starts(new, "db", "two")
+
+        remove(new)
+        join(new, one)
+        wait_starts(new, "db", "two", "two")
+        assert listed(one, "db") == {"two": "current"}
+        assert "uses its data" in refusal(one, "data", "rm", "db.1", "two")
+
+        remove(new)
+        directory(new, "db").with_suffix(".stale").touch()  # as 0.6.0 did
+        join(new, one)
+        wait(lambda: "stale" in ctl(one, "data", "ls"))
+        node_id = ctl(one, "node", "ls", "-q", "--filter=role=worker").strip()
+        error = refusal(one, "data", "rm", "db.1", node_id)
+        follow(one, error, "swarmctl data move --no-copy --allow-stale")
+        wait_starts(new, "db", "two", "two", "two")
 
 
 def test_replica_returns_after_restore_on_its_own_host_and_on_a_new_one(one):

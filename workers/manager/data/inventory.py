@@ -4,7 +4,14 @@ from random import Random
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.protos.data_pb2 import DataCopy, DataDirectory, ReplicaData, ReportDataRequest
+from swarmd.api.protos.data_pb2 import (
+    DataCopy,
+    DataDirectory,
+    DataMove,
+    DataStamp,
+    ReplicaData,
+    ReportDataRequest,
+)
 from swarmd.api.runtime import data_stamps, replica_data
 from swarmd.clock import Clock
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError
@@ -38,11 +45,11 @@ def _add(
     node_id, home = copy.node_id, record.home
     if not home.node_id and (pin := affinity.pin_of(tx, record.id)):
         data_homes.set_home(tx, record, pin.node_id)
-    known = (*copies(record), *_superseded_by_move(record))
-    former = {other.node_id for other in known if _is_former(tx, other, copy)}
-    is_old = former.intersection(record.superseded) or (
-        not copy.stale and data_stamps.supersedes(home.stamp, copy.stamp)
-    )
+    former = {other.node_id for other in record.copies if _is_former(tx, other, copy)}
+    is_old = any(
+        other.node_id in record.superseded and _is_lost(tx, other.node_id)
+        for other in _namesakes(tx, record, copy)
+    ) or (not copy.stale and data_stamps.supersedes(home.stamp, copy.stamp))
     if is_first and _succeeds_home(tx, record, copy):
         replicas.switch(tx, record, node_id, clock, rng)
     elif is_old and node_id != home.node_id:
@@ -65,8 +72,26 @@ def confirm_report(tx: WriteTx, node_id: str) -> None:
 
 def _superseded_by_move(record: ReplicaData) -> list[DataCopy]:
     """Return the outdated end of the last move, whose node may never have reported its copy."""
-    ends = (record.move.source, record.move.target)
+    move = record.move
+    ends = [move.source] if move.state == DataMove.SUCCEEDED else [move.source, move.target]
     return [copy for copy in ends if copy.node_id in record.superseded]
+
+
+def _namesakes(tx: ReadTx, record: ReplicaData, copy: DataCopy) -> list[DataCopy]:
+    """Return the known copies, apart from the home, that a reported one may be.
+
+    Hostnames are reused, so they count only if the stamps leave the question open.
+    """
+    home, current = record.home, data_records.current_stamp(record)
+    may_be_home = home.hostname == copy.hostname or _is_lost(tx, home.node_id)
+    if may_be_home and current.id and not data_stamps.mismatch(copy.stamp, current):
+        return []
+    return [
+        other
+        for other in (*record.copies, *_superseded_by_move(record))
+        if other.node_id != home.node_id and other.hostname == copy.hostname
+        if not copy.stamp.id or other.stamp.id in ("", copy.stamp.id)
+    ]
 
 
 def _is_former(tx: ReadTx, other: DataCopy, copy: DataCopy) -> bool:
@@ -85,21 +110,22 @@ def _succeeds_home(tx: ReadTx, record: ReplicaData, copy: DataCopy) -> bool:
     A copy that was already known may be older, so only the operator may choose it.
     """
     home = record.home
-    if copy.stale or copy.missing or home.node_id in ("", copy.node_id):
-        return False
-    # Files that were restored without their stamp have just got a new one.
-    is_restored = copy.stamp.id != home.stamp.id and copy.stamp.generation <= 1
-    is_restored &= not copy.stamp.used_at and copy.stamp.filled
-    if data_stamps.mismatch(copy.stamp, home.stamp) and not is_restored:
+    if copy.stale or home.node_id in ("", copy.node_id) or not _has_data(copy, home.stamp):
         return False
     if record.activation.id and not _is_former(tx, home, copy):
         return False
-    is_known = copy.node_id in record.superseded or any(
-        other.node_id == copy.node_id or other.hostname == copy.hostname
-        for other in (*record.copies, *_superseded_by_move(record))
-        if other.node_id != home.node_id
-    )
-    return not is_known and (tx.nodes.get(home.node_id) is None or _is_former(tx, home, copy))
+    known = (*record.superseded, *(other.node_id for other in record.copies))
+    if copy.node_id in known or _namesakes(tx, record, copy):
+        return False
+    return tx.nodes.get(home.node_id) is None or _is_former(tx, home, copy)
+
+
+def _has_data(copy: DataCopy, expected: DataStamp) -> bool:
+    """Return whether a copy exists, and is neither foreign nor older than expected."""
+    # Files that were restored without their stamp have just got a new one.
+    is_restored = copy.stamp.id != expected.id and copy.stamp.generation <= 1
+    is_restored &= not copy.stamp.used_at and copy.stamp.filled
+    return not copy.missing and (is_restored or not data_stamps.mismatch(copy.stamp, expected))
 
 
 def _drop(record: ReplicaData, node_ids: set[str]) -> None:
@@ -187,7 +213,22 @@ def find_removable(tx: ReadTx, replica: str, node: str) -> DataCopy:
             f"{replica} uses its data on {copy.hostname}: run `swarmctl service stop {service}`"
             " first"
         )
+    if _may_be_only_copy(tx, record, copy):
+        raise FailedPreconditionError(
+            f"the copy of {replica} on {copy.hostname} may be the only one, because the current"
+            f" copy's node {record.home.node_id} is down or removed: use it with"
+            f" `swarmctl data move --no-copy --allow-stale {replica} {copy.node_id}`, or delete the"
+            " current copy first"
+        )
     return copy
+
+
+def _may_be_only_copy(tx: ReadTx, record: ReplicaData, copy: DataCopy) -> bool:
+    """Return whether a copy has the data of a lost home, even if it is marked as stale."""
+    home_id = record.home.node_id
+    if not home_id or not _is_lost(tx, home_id) or _is_lost(tx, copy.node_id):
+        return False
+    return _has_data(copy, data_records.current_stamp(record))
 
 
 def forget(tx: WriteTx, replica: str, node_id: str) -> None:
