@@ -12,7 +12,8 @@ from typing import Final
 
 from swarmd import api
 
-WINDOW_BYTES: Final = 32 << 20
+WINDOW_BYTES: Final = 24 << 20
+_ENTRY_BYTES: Final = 200  # the Python objects of a buffered message
 _BACKLOG_PAUSE_SECONDS: Final = 0.2
 _MAX_BACKLOG_SECONDS: Final = 1.0
 Source = tuple[str, int]  # task ID and stream
@@ -20,10 +21,11 @@ Source = tuple[str, int]  # task ID and stream
 
 async def in_order(
     responses: AsyncIterable[api.SubscribeLogsMessage], *, follow: bool
-) -> AsyncIterator[list[api.LogMessage]]:
+) -> AsyncIterator[Iterator[api.LogMessage]]:
     """Yield the messages in sorted batches. An error is raised after all received messages.
 
-    With `follow`, only the backlog is sorted: the messages before the first pause.
+    With `follow`, only the backlog is sorted: the messages before the first pause. Each batch
+    is lazy, and must be consumed before the next.
     """
     from swarmd.concurrency import OwnedTasks, wait_any  # noqa: PLC0415 - asyncio is slow to import
 
@@ -36,26 +38,29 @@ async def in_order(
                 pause = min(_BACKLOG_PAUSE_SECONDS, deadline - time.monotonic())
                 if pause <= 0 or not await wait_any([receiving], pause):
                     deadline = time.monotonic()
-                    yield list(sorter.drain())
+                    yield sorter.drain()
             response = await receiving
         except Exception:
-            yield list(sorter.drain())
+            yield sorter.drain()
             raise
         finally:
             await owned.close()
         if response is None:
-            yield list(sorter.drain())
+            yield sorter.drain()
             return
         deadline = deadline or time.monotonic() + _MAX_BACKLOG_SECONDS
-        yield [ready for message in response.messages for ready in sorter.add(message)]
+        yield (ready for message in response.messages for ready in sorter.add(message))
 
 
 class LogSorter:
-    """A buffer that releases log messages in timestamp order."""
+    """A buffer that releases log messages in timestamp order.
+
+    They are stored serialized, because a parsed message keeps its whole response in memory.
+    """
 
     def __init__(self, window_bytes: int = WINDOW_BYTES) -> None:
         self._window_bytes = window_bytes
-        self._heap: list[tuple[int, int, api.LogMessage]] = []
+        self._heap: list[tuple[int, int, bytes]] = []
         self._buffered_bytes = 0
         self._sequence = count()
         self._latest: dict[str, int] = {}
@@ -63,8 +68,9 @@ class LogSorter:
 
     def add(self, message: api.LogMessage) -> Iterator[api.LogMessage]:
         """Buffer a message, then yield the oldest messages until the buffer is within its limit."""
-        heapq.heappush(self._heap, (self._sort_time(message), next(self._sequence), message))
-        self._buffered_bytes += len(message.data)
+        encoded = message.SerializeToString()
+        heapq.heappush(self._heap, (self._sort_time(message), next(self._sequence), encoded))
+        self._buffered_bytes += len(encoded) + _ENTRY_BYTES
         while self._heap and self._buffered_bytes > self._window_bytes:
             yield self._pop()
 
@@ -74,9 +80,9 @@ class LogSorter:
             yield self._pop()
 
     def _pop(self) -> api.LogMessage:
-        _, _, message = heapq.heappop(self._heap)
-        self._buffered_bytes -= len(message.data)
-        return message
+        _, _, encoded = heapq.heappop(self._heap)
+        self._buffered_bytes -= len(encoded) + _ENTRY_BYTES
+        return api.LogMessage.FromString(encoded)
 
     def _sort_time(self, message: api.LogMessage) -> int:
         task, source = message.context.task_id, (message.context.task_id, message.stream)

@@ -13,7 +13,7 @@ def message(task: str, seconds: int, data: bytes) -> api.LogMessage:
     return entry
 
 
-def sort_messages(messages: list[api.LogMessage], window: int = 1000) -> list[bytes]:
+def sort_messages(messages: list[api.LogMessage], window: int = 10_000) -> list[bytes]:
     sorter = LogSorter(window)
     output = [ready for entry in messages for ready in sorter.add(entry)]
     return [entry.data for entry in [*output, *sorter.drain()]]
@@ -36,7 +36,7 @@ def test_line_fragments_stay_together():
 LINES = st.lists(st.tuples(st.sampled_from("abc"), st.integers(0, 9), st.booleans()), max_size=30)
 
 
-@given(LINES, st.integers(-1, 40))
+@given(LINES, st.integers(-1, 3000))
 def test_all_messages_are_kept_in_per_task_order(lines: list[tuple[str, int, bool]], window: int):
     messages = [
         message(task, seconds, f"{task}{number}{'' if partial else chr(10)}".encode())
@@ -46,3 +46,16 @@ def test_all_messages_are_kept_in_per_task_order(lines: list[tuple[str, int, boo
     for task in "abc":
         expected = [entry.data for entry in messages if entry.context.task_id == task]
         assert expected == [data for data in output if data.startswith(task.encode())]
+
+
+def test_empty_lines_fill_the_window():
+    sorter = LogSorter(10_000)
+    released = [ready for _ in range(1000) for ready in sorter.add(message("a", 1, b"\n"))]
+    assert len(released) > 950
+
+
+def test_buffered_line_does_not_refer_to_its_response():
+    response, sorter = api.SubscribeLogsMessage(messages=[message("a", 1, b"a\n")]), LogSorter()
+    assert not list(sorter.add(response.messages[0]))
+    response.messages[0].data = b"changed"
+    assert [message("a", 1, b"a\n")] == list(sorter.drain())
