@@ -29,11 +29,15 @@ class Source:
 
 
 class _Cursor:
-    """The next messages of a source. A short source is read at once, which closes its files."""
+    """The next messages of a source. A short source is read at once, which closes its files.
+
+    All but the first are serialized, because a parsed message takes about a kilobyte.
+    """
 
     def __init__(self, messages: Messages) -> None:
         self.messages = messages
-        self.buffer: deque[api.LogMessage] = deque()
+        self.first: api.LogMessage | None = None
+        self.buffer: deque[bytes] = deque()
         self.size = 0
 
 
@@ -54,18 +58,17 @@ class _Merge:
                 self._open.update(cursors)
                 async with asyncio.TaskGroup() as group:
                     for cursor in cursors:
-                        group.create_task(self._fill(cursor))
+                        group.create_task(self._advance(cursor))
                 for cursor in cursors:
                     self._push(cursor, next(self._sequence))
                 continue
             _, order, cursor = heapq.heappop(self._heap)
-            stream, is_partial = cursor.buffer[0].stream, True
-            while is_partial and cursor.buffer and cursor.buffer[0].stream == stream:
-                message = cursor.buffer.popleft()
+            stream, is_partial = None, True
+            while is_partial and (message := cursor.first) and stream in (None, message.stream):
+                stream = message.stream
                 is_partial = not message.data.endswith(b"\n")  # Keep its fragments together.
                 yield message
-                if not cursor.buffer:
-                    await self._fill(cursor)
+                await self._advance(cursor)
             self._push(cursor, order)
 
     async def close(self) -> None:
@@ -83,6 +86,11 @@ class _Merge:
             due.append(self._waiting.popleft())
         return due
 
+    async def _advance(self, cursor: _Cursor) -> None:
+        if not cursor.buffer:
+            await self._fill(cursor)
+        cursor.first = api.LogMessage.FromString(cursor.buffer.popleft()) if cursor.buffer else None
+
     async def _fill(self, cursor: _Cursor) -> None:
         self._buffered -= cursor.size
         cursor.size = 0
@@ -91,13 +99,13 @@ class _Merge:
             if message is None:
                 self._open.remove(cursor)
             else:
-                cursor.buffer.append(message)
-                cursor.size += message.ByteSize()
+                cursor.buffer.append(message.SerializeToString())
+                cursor.size += len(cursor.buffer[-1])
         self._buffered += cursor.size
 
     def _push(self, cursor: _Cursor, order: int) -> None:
-        if cursor.buffer:
-            heapq.heappush(self._heap, (times.seconds(cursor.buffer[0].timestamp), order, cursor))
+        if cursor.first:
+            heapq.heappush(self._heap, (times.seconds(cursor.first.timestamp), order, cursor))
 
 
 async def merge(sources: Iterable[Source]) -> Messages:

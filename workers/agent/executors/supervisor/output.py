@@ -19,6 +19,7 @@ from workers.agent.executors.supervisor.log_files import Span
 
 _POLL_SECONDS: Final = 0.25
 _MAX_LINE_BYTES: Final = 16 << 10  # Longer lines are split, as in Docker.
+_MAX_CHUNK_LINES: Final = 256  # Even an empty line takes about 100 bytes of memory.
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,7 +215,9 @@ class _LogReader:
         if self._file is None:
             return b""
         size = min(log_files.READ_BYTES, self._end - self._offset)
-        return os.pread(self._file.fileno(), size, self._offset)
+        chunk = os.pread(self._file.fileno(), size, self._offset)
+        *lines, rest = chunk.split(b"\n", _MAX_CHUNK_LINES)
+        return chunk.removesuffix(rest) if len(lines) == _MAX_CHUNK_LINES else chunk
 
     def _open(self, span: Span) -> None:
         if files := log_files.open_span(self._directory, span):

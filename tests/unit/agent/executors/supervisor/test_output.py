@@ -1,6 +1,7 @@
 """Tests for reading rotated log files and their timestamp indexes."""
 
 import os
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -152,3 +153,12 @@ async def test_rotation_handles_a_huge_backup_count(tmp_path: Path) -> None:
     chunks = [(float(second), f"1234567{second}\n") for second in range(1, 5)]
     write_log(tmp_path / "stdout.log", *chunks, backups=1_000_000_000)
     assert [b"12345671\n", b"12345672\n"] == [line.data for line in await read(tmp_path)][:2]
+
+
+@pytest.mark.parametrize("line", [b"\n", b"x" * 255 + b"\n"], ids=["empty", "long"])
+async def test_lines_are_read_in_small_batches(tmp_path: Path, line: bytes) -> None:
+    (tmp_path / "stdout.log").write_bytes(line * 1024 + b"end")
+    with closing(output._TaskReader(tmp_path, api.LogSubscriptionOptions())) as reader:
+        batch, _ = reader.next_lines(is_final=True)
+    assert 256 == len(batch)
+    assert [line] * 1024 + [b"end"] == [item.data for item in await read(tmp_path)]
