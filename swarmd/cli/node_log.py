@@ -1,12 +1,14 @@
 """Print and follow the log that supervisord writes for the node."""
 
-import contextlib
+import io
+import itertools
 import os
 import re
 import time
+from collections import deque
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Final
+from typing import Final, TextIO
 
 import click
 
@@ -15,6 +17,8 @@ from swarmd.errors import ExitStatus
 from swarmd.state.state_dir import StateDir, supervisord_socket
 
 _POLL_SECONDS: Final = 0.05
+_MAX_LINE_CHARS: Final = 1 << 20
+_RECENT_LINES: Final = 1000
 _RECORD: Final = re.compile(r'\d{4}-\S+\s+\w+\s+(\w+)|\{.*?"process": "(\w+)"')
 
 
@@ -28,9 +32,12 @@ def show(state_dir: Path, lines: int, worker: str | None, *, follow: bool) -> No
         message = f"{path} does not exist: a node in the foreground logs to its terminal"
         raise click.ClickException(message)
     matches = _process_filter(worker)
-    selected = list(filter(matches, read_log(directory, path)))
-    for line in selected[len(selected) - min(lines, len(selected)) :]:
-        click.echo(line)
+    unwritten = _unwritten(directory, path)
+    with _open(path) as file:  # It is read twice, because the selected lines may not fit in memory.
+        total = sum(map(_process_filter(worker), _lines(file, unwritten)))
+        selected = filter(matches, _lines(file, unwritten))
+        for line in itertools.islice(selected, max(0, total - lines), total):
+            click.echo(line)
     if not follow:
         return
     try:
@@ -68,15 +75,36 @@ def _process_filter(worker: str | None) -> Callable[[str], bool]:
     return matches
 
 
-def read_log(state_dir: StateDir, path: Path | None = None) -> list[str]:
-    """Return the log's lines, followed by the latest ones that supervisord could not write."""
+def read_log(state_dir: StateDir) -> list[str]:
+    """Return the log's last lines, including those that supervisord could not write."""
+    path = log_path(state_dir)
+    with _open(path) as file:
+        return list(deque(_lines(file, _unwritten(state_dir, path)), _RECENT_LINES))
+
+
+def _unwritten(state_dir: StateDir, path: Path) -> str:
     from swarmd.cli.supervisord import Supervisord  # noqa: PLC0415 - the parent imports this module
 
-    path, text = path or log_path(state_dir), ""
-    with contextlib.suppress(FileNotFoundError):
-        text = path.read_text(encoding="utf-8", errors="replace")
-    supervisord = Supervisord(supervisord_socket(state_dir.root))
-    return (text + supervisord.unwritten_log(path)).splitlines()
+    return Supervisord(supervisord_socket(state_dir.root)).unwritten_log(path)
+
+
+def _open(path: Path) -> TextIO:
+    try:
+        return path.open(encoding="utf-8", errors="replace")
+    except FileNotFoundError:
+        return io.StringIO()
+
+
+def _lines(file: TextIO, unwritten: str) -> Iterator[str]:
+    """Yield the lines of the file, and then those of the text that continues it."""
+    file.seek(0)
+    while _is_complete(line := file.readline(_MAX_LINE_CHARS)):
+        yield line.removesuffix("\n")
+    yield from (line + unwritten).splitlines()
+
+
+def _is_complete(line: str) -> bool:
+    return line.endswith("\n") or len(line) >= _MAX_LINE_CHARS
 
 
 def _follow(path: Path) -> Iterator[str]:
@@ -85,8 +113,8 @@ def _follow(path: Path) -> Iterator[str]:
     file.seek(0, os.SEEK_END)
     partial = ""
     while True:
-        chunk = file.readline()
-        if chunk.endswith("\n"):
+        chunk = file.readline(_MAX_LINE_CHARS)
+        if _is_complete(partial + chunk):
             yield (partial + chunk).rstrip("\n")
             partial = ""
         elif chunk:

@@ -52,3 +52,8 @@ def test_process_filter_matches_text_and_json(
 def test_missing_log_file_is_explained(tmp_path: Path) -> None:
     result = CliRunner().invoke(logs, ["--state-dir", str(tmp_path)])
     assert (1, True) == (result.exit_code, "logs to its terminal" in result.output)
+
+
+def test_endless_line_is_split(show_logs: Callable[..., list[str]], tmp_path: Path) -> None:
+    log_path(StateDir(tmp_path)).write_text("x" * (2 << 20) + "end")
+    assert [1 << 20, 3] == [len(line) for line in show_logs("-n", "2")]
