@@ -33,8 +33,8 @@ class Host(UpgradableNode):
         self.environment["PATH"] = f"{commands}:{self.environment['PATH']}"
         self.environment.pop("PYTHONPATH", None)
 
-    def configure(self, wrapper="", extra=""):
-        text = render((ROOT / "supervisord.conf").read_text(), StateDir(self.state_dir), {})
+    def configure(self, wrapper="", extra="", **variables):
+        text = render((ROOT / "supervisord.conf").read_text(), StateDir(self.state_dir), variables)
         command = f"command={wrapper}{self.root}/current/bin/swarmd run"
         lines = [command if line.startswith("command=") else line for line in text.splitlines()]
         self.conf.write_text("\n".join([*lines, extra]))

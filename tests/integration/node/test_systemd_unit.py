@@ -60,9 +60,11 @@ def test_options_and_services_survive_restart_and_reboot(host):
 
 
 def test_unit_starts_below_its_open_file_limit(host):
+    host.configure(SWARMD_LISTEN_CONTROL_API=str(host.socket), SWARMD_LISTEN_REMOTE_API=host.remote)
     restrict = ["setpriv", "--bounding-set=-sys_resource"] if os.getuid() == 0 else []
     start = ["prlimit", "--nofile=1000", *restrict, "systemctl", "start"]
     assert 0 == subprocess.call(start, env=host.environment), host.journal
+    assert host.socket.exists()
 
 
 def test_failed_start_reports_the_reason_and_is_not_retried(host):

@@ -8,8 +8,10 @@ from swarmd.security.backup_format import PartWriter, SecretKind
 from swarmd.security.root_ca import RootCA
 from swarmd.store import MemoryBackend, Store, backup
 from tests.support import builders
+from tests.support.ports import free_port
 
 PASSPHRASE = "correct horse battery staple"
+MANAGER_ADDRESS = f"127.0.0.1:{free_port()}"  # A restore connects to it.
 KEY = bytes(range(32))
 
 
@@ -26,7 +28,7 @@ async def write_backup(
 ) -> None:
     """Back up a cluster with one manager and these secrets, encrypted with KEY or PASSPHRASE."""
     clock = SystemClock()
-    status = api.ManagerStatus(leader=True, addr="10.0.0.1:4242")
+    status = api.ManagerStatus(leader=True, addr=MANAGER_ADDRESS)
     manager = builders.node("old", role=api.NodeRole.MANAGER, manager_status=status)
     async with Store(MemoryBackend(), clock) as store:
         await store.update(lambda tx: tx.clusters.create(cluster or rooted_cluster()))

@@ -17,7 +17,7 @@ from swarmd.state.state_dir import StateDir
 from swarmd.store import Snapshot, SqliteBackend
 from swarmd.store.consistency import decode_objects, find_inconsistencies
 from tests.support import builders
-from tests.unit.cli.backups import KEY, PASSPHRASE, rooted_cluster, write_backup
+from tests.unit.cli.backups import KEY, MANAGER_ADDRESS, PASSPHRASE, rooted_cluster, write_backup
 
 ENCODED_KEY = recovery_key.encode(KEY)
 
@@ -82,7 +82,7 @@ def test_output_lists_contents_and_manager_addresses(state_dir: StateDir, file: 
     output = run(state_dir, file).output
     assert "secret 1" in output
     assert "removed managers (tasks are replaced)" in output
-    assert "workers look for a manager at 10.0.0.1:4242" in output
+    assert f"workers look for a manager at {MANAGER_ADDRESS}" in output
 
 
 def test_dry_run_changes_nothing(state_dir: StateDir, file: Path) -> None:

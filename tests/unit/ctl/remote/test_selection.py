@@ -1,6 +1,7 @@
 """Host addresses, saved contexts, and the precedence of the options that select a cluster."""
 
 import json
+import os
 import tempfile
 from pathlib import Path
 
@@ -10,7 +11,7 @@ import pytest
 from swarmd.ctl.main import main
 from swarmd.ctl.remote.hosts import Host, parse_hosts
 from swarmd.ctl.remote.ssh import runtime_directory
-from swarmd.ctl.settings import DEFAULT_SOCKET, read_settings
+from swarmd.ctl.settings import read_settings
 from swarmd.errors import InvalidArgumentError
 from tests.support.cluster import invoke_cli
 
@@ -25,6 +26,11 @@ def ctl(line: str, status: int = 0) -> str:
     result = invoke_cli(main, "swarmctl", line.split(), "", {})
     assert status == result.returncode, result.stderr
     return result.stderr if status else result.stdout
+
+
+def default_socket() -> str:
+    personal = f"{Path.home()}/.local/state/swarmd/swarmd.sock"
+    return personal if os.geteuid() else "/var/run/swarmd.sock"
 
 
 def selected(flags: str = "") -> str:
@@ -61,7 +67,7 @@ def test_invalid_address_is_rejected(url: str):
 
 def test_flags_override_the_environment_and_the_current_context(monkeypatch: pytest.MonkeyPatch):
     ctl("context create prod -H ssh://a -H ssh://b")
-    assert DEFAULT_SOCKET == selected()
+    assert default_socket() == selected()
     ctl("context use prod")
     assert "a,b" == selected()
     monkeypatch.setenv("SWARM_SOCKET", "unix:/s")
@@ -72,7 +78,7 @@ def test_flags_override_the_environment_and_the_current_context(monkeypatch: pyt
     assert "d,e" == selected()
     assert "/t" == selected("-s /t")
     assert "a,b" == selected("--context prod")
-    assert DEFAULT_SOCKET == selected("--context default")
+    assert default_socket() == selected("--context default")
 
 
 def test_conflicts_are_errors(monkeypatch: pytest.MonkeyPatch):
@@ -97,7 +103,7 @@ def test_context_lifecycle(file: Path):
     assert "built in" in ctl("context rm prod default", 1)
     ctl("context rm prod")
     assert "default\n" == ctl("context ls -q")
-    assert DEFAULT_SOCKET == selected()
+    assert default_socket() == selected()
 
 
 @pytest.mark.parametrize(
