@@ -30,11 +30,6 @@ settings.load_profile("swarmd")
 # Terminal tests fork, and gRPC's fork handlers can block a fork indefinitely.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
-# Ignore the settings of any node that the calling shell uses.
-for name in set(os.environ) - {"SWARMD_KILLING_SECONDS", "SWARMD_TEST_JOBS"}:
-    if name.startswith(("SWARMD_", "SWARM_")):
-        del os.environ[name]
-
 # Cached bytecode halves the start time of a node.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 

@@ -5,6 +5,7 @@ import shutil
 import socket
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 import psutil
@@ -72,14 +73,43 @@ def test_uses_a_port_of_the_parent():
     with open("summary", "a") as file:
         file.write("".join(name + os.linesep for name in names))
 """
+HOST_WITH_NODE = """
+for path in /var/lib /run; do mount -t tmpfs -o mode=755 tmpfs $path; done
+cp -a /etc /run/etc; mount --bind /run/etc /etc
+export HOME=$PWD/home XDG_STATE_HOME=$PWD/home/.local/state DOCKER_HOST=unix:///none
+mkdir -p /etc/swarmd /var/lib/swarmd $XDG_STATE_HOME/swarmd
+touch /run/swarmd.sock /etc/swarmd/supervisord.conf
+echo invalid >/etc/swarmd/swarmd.toml
+"$@"
+find /var/lib $HOME -name new >>summary
+"""
+WITHOUT_NODE = """
+import contextlib, os, pathlib, subprocess, sys
+from swarmd import locations
+from swarmd.cli.supervisord import shipped_conf
+def test_finds_no_node():
+    assert not locations.has_system_node()
+    assert not os.path.exists(locations.personal().state_dir)
+    assert not shipped_conf().is_relative_to("/etc")
+    assert "DOCKER_HOST" not in os.environ
+def test_command_finds_no_node():
+    assert subprocess.run([sys.executable, "-Im", "swarmd", "status"]).returncode == 3
+def test_writes():
+    pathlib.Path("summary").touch()
+    (pathlib.Path.home() / "new").touch()
+    with contextlib.suppress(FileNotFoundError):
+        os.makedirs("/var/lib/swarmd/new")
+"""
 
 
-def run_pytest(directory: Path, source: str, *options: str) -> tuple[int, list[str]]:
+def run_pytest(
+    directory: Path, source: str, *options: str, wrapper: Sequence[str] = ()
+) -> tuple[int, list[str]]:
     """Run the tests in `source`, and return the exit status and the summary of the failures."""
     (directory / "conftest.py").write_text(CONFTEST)
     (directory / "test_it.py").write_text(source)
     command = [sys.executable, "-m", "pytest", f"-opythonpath={ROOT}", "--failure-summary=summary"]
-    status = subprocess.run([*command, *options], cwd=directory, check=False).returncode
+    status = subprocess.run([*wrapper, *command, *options], cwd=directory, check=False).returncode
     return status, (directory / "summary").read_text().splitlines()
 
 
@@ -111,6 +141,15 @@ def test_each_worker_has_its_own_namespaces(tmp_path: Path):
         status, names = run_pytest(tmp_path, ISOLATED.format(port=port), "-n2", "--dist=each")
     assert (0, 6) == (status, len(set(names)))
     assert not Path(f"/run/netns/{port}").exists()
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="namespaces require root")
+@pytest.mark.parametrize(
+    "prefix", ["", "setpriv --bounding-set=-sys_admin"], ids=["mounts", "hook"]
+)
+def test_node_of_the_host_is_hidden_and_unchanged(tmp_path: Path, prefix: str):
+    wrapper = ["unshare", "--mount", "sh", "-ec", HOST_WITH_NODE, "-", *prefix.split()]
+    assert (0, []) == run_pytest(tmp_path, WITHOUT_NODE, wrapper=wrapper)
 
 
 def test_teardown_kills_a_detached_process_without_markers():

@@ -13,6 +13,7 @@ import pytest
 
 from tests.support.build_cache import build_once
 from tests.support.cluster import RealNode
+from tests.support.host.python_processes import PTH_LINE
 from tests.support.paths import ROOT
 
 RELEASES: Final = {
@@ -56,6 +57,7 @@ def install_release(source: Path, directory: Path) -> Path:
     venv.create(directory, symlinks=True)
     (packages,) = directory.glob("lib/python*/site-packages")
     (packages / "release.pth").write_text(f"{source}\n{sysconfig.get_path('purelib')}\n")
+    (packages / "swarmd-tests.pth").write_text(PTH_LINE)
     for name, module in (("swarmd", "swarmd.__main__"), ("swarmctl", "swarmd.ctl.__main__")):
         script = directory / "bin" / name
         script.write_text(f"#!{directory}/bin/python\nfrom runpy import run_module\n")

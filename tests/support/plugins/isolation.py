@@ -1,7 +1,8 @@
-"""Give each process that runs tests its own network, mounts, IPC objects and cgroup.
+"""Separate each process that runs tests from the host's node, the user's home and other workers.
 
-Tests in different workers then share no port, firewall rule or mount, and cannot reach the real
-network. This requires root. A user namespace is no substitute, because it hides who owns a file.
+As root, it gets its own network, mounts, IPC objects and cgroup. Tests in different workers then
+share no port, firewall rule or mount, and cannot reach the real network. A user namespace is no
+substitute, because it hides who owns a file.
 """
 
 import os
@@ -9,6 +10,7 @@ import re
 import secrets
 import shutil
 import subprocess
+import tempfile
 from pathlib import Path
 from typing import Final
 
@@ -16,6 +18,7 @@ import pytest
 
 from swarmd.system import namespaces
 from tests.support import cgroups
+from tests.support.host import environment, mounts, python_processes
 from tests.support.namespaces import CLONE_NEWNET
 from tests.support.paths import ROOT
 
@@ -36,18 +39,27 @@ class Isolation:
 
     def __init__(self) -> None:
         self._cgroup: Path | None = None
+        self._home = Path(tempfile.mkdtemp(prefix="home"))
+        environment.replace(self._home)
 
     def pytest_collection_finish(self, session: pytest.Session) -> None:
+        if has_mounts := _create(namespaces.MOUNT):
+            mounts.hide_node()
+        else:
+            python_processes.hide_node()
         paths = {item.path for item in session.items}
         if any(path.is_relative_to(suite) for path in paths for suite in _SUITES_WITH_DOWNLOADS):
             return
         self._cgroup = cgroups.create(f"pytest-{secrets.token_hex(4)}")
         if self._cgroup:
             cgroups.join(self._cgroup)
-        if shutil.which("ip"):
-            _enter_namespaces()
+        if has_mounts:
+            mounts.hide_home()
+        if shutil.which("ip") and _create(CLONE_NEWNET | namespaces.IPC):
+            _set_up_network()
 
     def pytest_unconfigure(self) -> None:
+        shutil.rmtree(self._home, ignore_errors=True)
         if self._cgroup:
             cgroups.dissolve(self._cgroup)
 
@@ -56,11 +68,15 @@ class Isolation:
         return cgroups.cpu_seconds(self._cgroup) if self._cgroup else sum(os.times()[:4])
 
 
-def _enter_namespaces() -> None:
+def _create(kinds: int) -> bool:
     try:
-        namespaces.create(CLONE_NEWNET | namespaces.MOUNT | namespaces.IPC)
+        namespaces.create(kinds)
     except PermissionError:
-        return
+        return False
+    return True
+
+
+def _set_up_network() -> None:
     # Lookups fail at once instead of timing out.
     routes = [f"route replace unreachable {address}" for address in _name_servers()]
     subprocess.run(
