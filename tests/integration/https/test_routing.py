@@ -4,6 +4,7 @@ import contextlib
 import http.client
 import json
 import re
+import shutil
 import socket
 import ssl
 import subprocess
@@ -11,6 +12,7 @@ import sys
 import tempfile
 import uuid
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -28,7 +30,10 @@ APPLICATION = r"""
 import http.server, json, os, sys, threading
 class Handler(http.server.BaseHTTPRequestHandler):
     protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
+    requests = 0
     def do_GET(self):
+        self.requests += 1
+        self.close_connection = False
         action, _, value = self.path.partition("?")
         if action == "/abort":
             with open(value, "a") as file:
@@ -48,11 +53,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.wfile.write(b"data: first\n\n")
             self.rfile.read()
             return
-        reply = dict(pid=os.getpid(), peer=self.client_address[1], path=self.path, size=size)
+        reply = dict(pid=os.getpid(), requests=self.requests, path=self.path, size=size)
         body = json.dumps(reply | {"name": sys.argv[1], **self.headers}).encode().ljust(2000)
         self.send_header("Content-Length", len(body))
-        if action == "/deafen":
-            self.send_header("Connection", "close")
         self.end_headers()
         self.wfile.write(body)
     do_POST = do_DELETE = do_PUT = do_GET
@@ -64,6 +67,19 @@ DOWNLOAD = """
 def app(environ, start_response):
     start_response("200 OK", [])
     return [bytes(1 << 20)] * 60 if environ["PATH_INFO"] == "/large" else [b"small"]
+"""
+FASTAPI = """
+import fastapi
+app = fastapi.FastAPI()
+@app.api_route("/{divisor}", methods=["GET", "POST"])
+def divide(divisor: int):
+    return 1 / divisor
+"""
+WSGI = """
+def app(environ, start_response):
+    environ["wsgi.input"].read()
+    start_response("200 OK", [("Content-Length", "2")])
+    return [b"ok"]
 """
 GRPC_SERVER = """
 import concurrent.futures, grpc, os
@@ -124,12 +140,53 @@ def example(word):
     return next(block for block in blocks if word in block)
 
 
-def test_requests_are_spread_over_reused_connections(cluster):
+def test_requests_are_spread_over_new_connections(cluster):
     with connect(cluster) as connection:
         replies = [fetch(connection) for _ in range(300)]
     shares = Counter(reply["pid"] for reply in replies)
     assert sorted(shares.values()) == pytest.approx([100] * 3, abs=5)
-    assert len({reply["peer"] for reply in replies}) < 50
+    assert {(reply["requests"], reply.get("Connection")) for reply in replies} == {(1, "close")}
+
+
+def count_statuses(cluster, url, paths):
+    """Request the paths from six clients at once, half of which use POST."""
+
+    def visit(client, body):
+        statuses = Counter()
+        with client as connection:
+            for path in paths:
+                connection.request("POST" if body else "GET", path, body)
+                with connection.getresponse() as response:
+                    response.read()
+                    statuses[path, response.status] += 1
+        return statuses
+
+    clients = [connect(cluster, url) for _ in range(6)]
+    with ThreadPoolExecutor(6) as threads:
+        return sum(threads.map(visit, clients, [None, b"order"] * 3), Counter())
+
+
+def test_exception_in_fastapi_fails_no_other_request(cluster, tmp_path):
+    """Uvicorn closes the connection some time after it has sent the 500."""
+    require_modules("fastapi", "uvicorn")
+    (tmp_path / "web.py").write_text(FASTAPI)
+    command = ("sh", "-c", f"exec {PYTHON} -m uvicorn --host 0.0.0.0 --port $PORT web:app")
+    create(cluster, "fastapi", "fastapi.internal", f"--workdir={tmp_path}", command=command)
+    cluster.get("https://fastapi.internal/1")
+    statuses = count_statuses(cluster, "https://fastapi.internal", (["/0"] + ["/1"] * 9) * 10)
+    assert statuses == {("/0", 500): 60, ("/1", 200): 540}
+
+
+@pytest.mark.parametrize("mode", ["http", "http-socket"])
+def test_no_request_to_uwsgi_fails(cluster, tmp_path, mode):
+    """uWSGI closes each connection without sending `Connection: close`."""
+    if not shutil.which("uwsgi_python3"):
+        pytest.skip("not installed: uwsgi-plugin-python3")
+    (tmp_path / "web.py").write_text(WSGI)
+    command = ("sh", "-c", f"exec uwsgi_python3 --plugin http --{mode} :$PORT -w web:app")
+    create(cluster, mode, f"{mode}.internal", f"--workdir={tmp_path}", command=command)
+    cluster.get(url := f"https://{mode}.internal")
+    assert count_statuses(cluster, url, ["/"] * 100) == {("/", 200): 600}
 
 
 @pytest.mark.parametrize(

@@ -2,9 +2,17 @@
 
 import json
 
-from tests.integration.https.sites import OPTIONS, Cluster, include, is_listening, single_node
+from tests.integration.https.sites import (
+    OPTIONS,
+    Cluster,
+    include,
+    is_listening,
+    nginx_master,
+    single_node,
+)
 from tests.interop.net_nodes import UpgradableNetNode
 from tests.support.acme import Client, pebble
+from tests.support.cluster import wait
 from tests.support.networks import Lan, NetNode
 from tests.support.paths import ROOT
 from tests.support.quorum import join_environment
@@ -79,6 +87,36 @@ def test_sites_are_served_while_nodes_run_0_5_0(net: Lan, tmp_path):
             ("proxy", "enable", "--proxy-protocol", "--trusted-proxy=192.0.2.1"),
         ):
             assert "needs swarmd 0.6.0 on every node: upgrade node2" in cluster.fails(*command)
+
+
+def test_upgrade_from_0_6_0_ends_the_reuse_of_connections(net: Lan):
+    with (
+        UpgradableNetNode(net.host(), "--hostname=node1", *OPTIONS) as manager,
+        UpgradableNetNode(net.host(), "--hostname=node2", *OPTIONS) as worker,
+    ):
+        source = check_out(RELEASES["0.6.0"], manager.root / "source")
+        old, cluster = install_release(source, manager.root / "old"), Cluster(manager, net.host())
+        for node in (manager, worker):
+            node.use(old)
+        manager.start()
+        cluster.ctl("proxy", "enable")  # The nodes share /etc, so only one may create the user.
+        worker.environment |= join_environment(manager)
+        worker.environment["SWARMD_JOIN_TOKEN"] = manager.worker_token
+        worker.start()
+        cluster.ctl("proxy", "enable")
+        cluster.create("web", "shop.internal", "--replicas=2")
+        client, master = cluster.client(), nginx_master(worker)
+
+        def connection_headers(node: NetNode) -> list[str | None]:
+            """Return the header that each replica receives from a node's proxy."""
+            replies = (json.loads(client.wait(node.host.address, URL).text) for _ in range(10))
+            return list({reply["pid"]: reply.get("Connection") for reply in replies}.values())
+
+        wait(lambda: connection_headers(worker) == [None] * 2, "both replicas")
+        switch_release(worker, install_release(ROOT, manager.root / "new"))
+        wait(lambda: connection_headers(worker) == ["close"] * 2, "the new configuration")
+        assert nginx_master(worker) == master
+        wait(lambda: connection_headers(manager) == [None] * 2, "the old proxy")
 
 
 def test_failed_name_of_an_older_manager(net: Lan):

@@ -7,6 +7,9 @@ server cannot do these two things:
   the relay adds. Many clients of streams send no `Accept` header that could decide instead.
 - Repeat only a request that was never sent. The relay makes one attempt, and closes its connection
   without a response if it sent nothing. The site repeats the request only then.
+
+The relay opens a connection for each request. A program may close an idle connection at any time,
+and a request that is lost in this way cannot be distinguished from one that crashed the program.
 """
 
 from typing import Final
@@ -21,6 +24,7 @@ MAPS: Final = r"""
         "~*:(text/event-stream|multipart/x-mixed-replace)|^POST:text/plain" no;
         "~*:application/((x-)?ndjson|jsonl|json-seq|grpc-web|connect\+)" no;
     }
+    map $swarmd_upgrade $swarmd_replica_connection { default upgrade; "" close; }
     # gRPC, in an include file, cannot pass the relay.
     map $http2:$content_type $swarmd_service {
         default port-$swarmd_target;
@@ -31,9 +35,7 @@ _SERVICE: Final = """
     upstream port-{port} {{ {relay} keepalive 64; }}
     upstream replicas-{port} {{
         {replicas}
-        keepalive 64;
-        keepalive_timeout 1s;  # Close before the program does, which takes gunicorn 2 s.
-        keepalive_time 2s;  # A connection stays with its task when the address moves to another.
+        keepalive_requests 1;  # Reuse is the default since 1.29.7; older ones reject `keepalive 0`.
     }}
     server {{
         listen unix:{port}.sock backlog=4096;
@@ -56,7 +58,7 @@ _SERVICE: Final = """
 
         proxy_set_header Host $http_host;
         proxy_set_header Upgrade $swarmd_upgrade;
-        proxy_set_header Connection $swarmd_connection;
+        proxy_set_header Connection $swarmd_replica_connection;
         proxy_request_buffering off;
         proxy_buffering off;
         proxy_next_upstream off;
