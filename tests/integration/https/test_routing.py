@@ -81,6 +81,12 @@ def app(environ, start_response):
     start_response("200 OK", [("Content-Length", "2")])
     return [b"ok"]
 """
+EARLY_HINTS = """
+require("http").createServer((request, response) => {
+  if (request.url == "/hints") response.writeEarlyHints({ link: "</a.css>; rel=preload" });
+  response.end("page");
+}).listen(process.env.PORT);
+"""
 GRPC_SERVER = """
 import concurrent.futures, grpc, os
 methods = {"Get": grpc.unary_unary_rpc_method_handler(lambda request, _: request.upper())}
@@ -187,6 +193,14 @@ def test_no_request_to_uwsgi_fails(cluster, tmp_path, mode):
     create(cluster, mode, f"{mode}.internal", f"--workdir={tmp_path}", command=command)
     cluster.get(url := f"https://{mode}.internal")
     assert count_statuses(cluster, url, ["/"] * 100) == {("/", 200): 600}
+
+
+def test_page_with_early_hints(cluster):
+    if not (node := shutil.which("node")):
+        pytest.skip("not installed: node")
+    create(cluster, "hints", "hints.internal", command=(node, "-e", EARLY_HINTS))
+    cluster.get("https://hints.internal")
+    assert output(curl(cluster, "--http1.1", *["https://hints.internal/hints"] * 2)) == "page" * 2
 
 
 @pytest.mark.parametrize(

@@ -19,9 +19,10 @@ from workers.agent.networks.ingress.replica_addresses import list_addresses
 
 _ATTEMPTS: Final = 5
 MAPS: Final = r"""
-    map $request_method:$upstream_http_content_type $swarmd_buffering {
+    map $upstream_status:$request_method:$upstream_http_content_type $swarmd_buffering {
         default "";
-        "~*:(text/event-stream|multipart/x-mixed-replace)|^POST:text/plain" no;
+        "~^1" no;  # Older versions treat the response after Early Hints as a body without an end.
+        "~*:(text/event-stream|multipart/x-mixed-replace)|:POST:text/plain" no;
         "~*:application/((x-)?ndjson|jsonl|json-seq|grpc-web|connect\+)" no;
     }
     map $swarmd_upgrade $swarmd_replica_connection { default upgrade; "" close; }
@@ -62,7 +63,7 @@ _SERVICE: Final = """
         proxy_request_buffering off;
         proxy_buffering off;
         proxy_next_upstream off;
-        add_header X-Accel-Buffering $swarmd_buffering;
+        add_header X-Accel-Buffering $swarmd_buffering always;
         error_page 502 504 = @failed;
         location / {{ proxy_pass http://replicas-{port}; }}
         location @failed {{
