@@ -5,14 +5,18 @@ import json
 import shutil
 import subprocess
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from tests.integration.https.sites import Cluster
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
 from tests.support.cluster import ROOT, wait
+from tests.support.conntrack import remaining_seconds
 from tests.support.networks import lan
 from tests.support.system_python import PYTHON, require_modules
+from workers.agent.networks.ingress.replica_addresses import NETWORK
+from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS
 
 SECONDS = {
     "express.internal": [0, 20],
@@ -96,6 +100,18 @@ def chat(site, project):
 def test_socket_io_clients_keep_their_replica_through_any_node(site, project):
     replicas = chat(site, project)
     assert (len(replicas), len(set(replicas))) == (10, 3)
+
+
+def test_requests_leave_no_conntrack_entries(site):
+    cluster, worker = site
+    visitor = cluster.client()
+    for name in list(SECONDS) * 10:
+        visitor.wait(cluster.manager.host.address, f"https://{name}/cgi-bin/wait?0")
+    pid = worker.engine.docker("inspect", "-f{{.State.Pid}}", worker.container("shop_container"))
+    container = SimpleNamespace(enter=lambda *args: ["nsenter", "-n", f"-t{pid.strip()}", *args])
+    wait(lambda: not remaining_seconds(cluster.manager.host, f"-d {NETWORK}"), "the proxy's node")
+    wait(lambda: not remaining_seconds(worker.host, f"-d {FORWARD_ADDRESS}"), "the other node")
+    wait(lambda: not remaining_seconds(container, ""), "the container")
 
 
 @pytest.mark.timeout(900)

@@ -21,7 +21,9 @@ from tests.integration.https.sites import (
 )
 from tests.support import disks
 from tests.support.cluster import wait
+from tests.support.conntrack import remaining_seconds
 from tests.support.networks import Host, Lan, NetNode
+from tests.support.two_hosts import SiteNode, sh
 from workers.agent.networks.proxy.config import TEMPORARY_DIRECTORY
 
 URL = "https://shop.internal"
@@ -171,3 +173,44 @@ def test_responses_are_not_buffered_on_a_small_disk(net: Lan):
 
         wait(lambda: not any(worker.is_running() for worker in workers), "the reload")
         assert len(cluster.get(f"{URL}/large").text) > 60 << 20
+
+
+def test_host_without_conntrack_timeouts(net: Lan):
+    with SiteNode(net.host()) as node, node.refusing_rules("ct timeout"):
+        node.run()
+        cluster = Cluster(node, net.host())
+        cluster.ctl("proxy", "enable")
+        cluster.create("web", "shop.internal")
+        cluster.ctl("service", "restart", "web")
+        cluster.get(URL)
+        assert node.problems() == ""
+        assert node.log.count("failed to set conntrack timeouts") == 1
+
+
+def test_conntrack_timeouts_are_restored_and_removed(cluster: Cluster):
+    def has_table() -> bool:
+        return "swarmd-timeouts" in sh(cluster.manager.host, "nft list tables")
+
+    cluster.ctl("proxy", "enable")
+    for remove in (
+        lambda: cluster.ctl("service", "rm", "web"),
+        lambda: cluster.manager.swarmd("leave", "--force"),
+    ):
+        cluster.create("web", "shop.internal")
+        wait(has_table, "the table")
+        sh(cluster.manager.host, "nft delete table swarmd-timeouts")
+        wait(has_table, "the restored table")
+        remove()
+        wait(lambda: not has_table(), "the removal")
+
+
+def test_conntrack_entry_outlasts_a_protected_time_wait_socket(cluster: Cluster):
+    def has_long_timeout() -> bool:
+        cluster.get(URL)
+        entries = remaining_seconds(host, "-d 127.93.0.1 --state TIME_WAIT")
+        return any(60 < seconds <= 70 for seconds in entries)
+
+    sh(host := cluster.manager.host, "echo 1 >/proc/sys/net/ipv4/tcp_rfc1337")
+    cluster.ctl("proxy", "enable")
+    cluster.create("web", "shop.internal")
+    wait(has_long_timeout, "the entry", 30)

@@ -1,15 +1,20 @@
-"""Detection of external nftables changes, tested against the real kernel."""
+"""nftables tables and the detection of external changes, tested against the real kernel."""
 
 import asyncio
+import socket
 from concurrent.futures import ThreadPoolExecutor
 
 from swarmd.clock import SystemClock
-from swarmd.system.commands import run_async
-from tests.support.namespaces import enter_network_namespace
+from swarmd.system.commands import run, run_async
+from tests.support.cluster import wait
+from tests.support.conntrack import remaining_seconds
+from tests.support.namespaces import enter_network_namespace, in_network_namespace
 from tests.support.networks import lan
+from workers.agent.networks.ingress import conntrack_timeouts, ruleset
+from workers.agent.networks.ingress.plan import Attachment, Peer, Plan, PublishedPort
 from workers.common.nftables import rules as module
 from workers.common.nftables.rules import ManagedTable
-from workers.common.nftables.tables import Elements, Table
+from workers.common.nftables.tables import Elements, Table, render_replace
 
 
 def make_table(ports):
@@ -47,3 +52,25 @@ def test_flush_immediately_after_own_change_is_detected(monkeypatch):
 
     monkeypatch.setattr(module, "run_async", run_then_flush)
     assert [make_table(1)] == modifications_after(make_table(1))
+
+
+def test_only_closed_connections_of_the_proxy_expire_early():
+    with lan() as net, in_network_namespace((host := net.host()).name):
+        tasks = ((host.address, 1000),)
+        domain = PublishedPort("tcp", 1000, "web", tasks, listen=("127.0.0.1",), replicas=())
+        ports = (domain, PublishedPort("tcp", 2000, "other", tasks))
+        plan = Plan(Attachment("sw1", Peer(host.address, host.address)), ports=ports)
+        timeouts = conntrack_timeouts.build_table(plan, protects_time_wait=False)
+        for table in (ruleset.build_table(plan), timeouts):
+            run("nft", "-f", "-", stdin=render_replace(table))
+        saved = run("nft", "list", "table", timeouts.name)
+        run("nft", "--check", "-f", "-", stdin=saved)
+
+        others = [("127.0.0.1", 2000), ("127.93.0.1", 2000), (host.address, 1000)]
+        with socket.create_server(("", 1000)) as server:
+            for target in (*others, ("127.0.0.1", 1000), ("127.93.0.1", 1000)):
+                with socket.create_connection(target), server.accept()[0]:
+                    assert remaining_seconds(host, "--state ESTABLISHED")[0] > 24 * 3600
+        wait(lambda: len(remaining_seconds(host, "")) == len(others), "the expiry")
+        for address, port in others:
+            assert remaining_seconds(host, f"-d {address} --dport {port}")[0] > 2

@@ -114,6 +114,11 @@ class NetworkHost:
 
     # Connections
 
+    def protects_time_wait(self) -> bool:
+        """Return whether a socket in TIME_WAIT ignores resets."""
+        path = Path("/proc/sys/net/ipv4/tcp_rfc1337")
+        return path.exists() and path.read_text().strip() != "0"
+
     async def delete_stale_flows(
         self, removed: Collection[Backend], opened_udp_ports: Collection[int]
     ) -> None:

@@ -3,8 +3,8 @@
 Each script runs as one transaction, so a packet sees either the old table or the new one. An update
 contains only the differences, so its cost does not depend on the size of the table.
 
-The name of every chain, set and map starts with `sw-`. nft cannot quote these names, and its new
-versions turn ordinary words such as `vxlan` into keywords.
+The name of every chain, set, map and object starts with `sw-`. nft cannot quote these names, and
+its new versions turn ordinary words such as `vxlan` into keywords.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -34,9 +34,11 @@ class Table:
     sets: Mapping[str, Elements] = field(default_factory=dict)
     chains: Mapping[str, Chain] = field(default_factory=dict)
     family: str = "ip"
+    timeouts: Mapping[str, str] = field(default_factory=dict)
+    """The definition of each `ct timeout` object."""
 
     def __post_init__(self) -> None:
-        assert all(name.startswith("sw-") for name in (*self.sets, *self.chains))
+        assert all(name.startswith("sw-") for name in (*self.sets, *self.chains, *self.timeouts))
 
     @property
     def reference(self) -> str:
@@ -72,10 +74,11 @@ def render_diff(old: Table, new: Table) -> str:
     )
 
 
-def _schema(table: Table) -> tuple[dict[str, str], dict[str, str]]:
-    """Return the set types and chain hooks, which cannot be changed in an existing table."""
+def _schema(table: Table) -> tuple[Mapping[str, str], ...]:
+    """Return the set types, chain hooks and timeouts, which an update cannot change."""
     kinds = {name: elements.kind for name, elements in table.sets.items()}
-    return kinds, {name: chain.hook for name, chain in table.chains.items() if chain.hook}
+    hooks = {name: chain.hook for name, chain in table.chains.items() if chain.hook}
+    return kinds, hooks, table.timeouts
 
 
 def _diff_commands(old: Table, new: Table) -> Iterator[str]:
@@ -105,6 +108,8 @@ def _diff_commands(old: Table, new: Table) -> Iterator[str]:
 
 def _add_commands(table: Table) -> Iterator[str]:
     """Yield commands in dependency order: elements refer to chains, and rules refer to sets."""
+    for name, definition in table.timeouts.items():
+        yield f"add ct timeout {table.reference} {name} {{ {definition} }}"
     for name, chain in table.chains.items():
         hook = f" {{ {chain.hook} }}" if chain.hook else ""
         yield f"add chain {table.reference} {name}{hook}"

@@ -127,6 +127,9 @@ class SimulatedNetworkHost(NetworkHost):
             if silent != reported:
                 on_change(reported := silent)
 
+    def protects_time_wait(self) -> bool:
+        return False
+
     async def delete_stale_flows(
         self, removed: Collection[Backend], opened_udp_ports: Collection[int]
     ) -> None:

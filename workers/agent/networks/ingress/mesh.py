@@ -23,6 +23,7 @@ from workers.agent.networks.ingress import (
     ruleset,
 )
 from workers.agent.networks.ingress.balancer import Balancer
+from workers.agent.networks.ingress.conntrack_timeouts import ConntrackTimeouts
 from workers.agent.networks.ingress.drain import (
     can_have_clients,
     has_dns,
@@ -65,6 +66,7 @@ class RoutingMesh(TrafficRouter):
         self._balancer = Balancer(routing.view, host, clock)
         self._ipv6_proxy = host.ipv6_proxy(clock)
         self._table = host.table(ruleset.NAME)
+        self._timeouts = ConntrackTimeouts(host, clock)
         self._loop = ReconcileLoop(
             "configure the routing mesh", self._reconcile, clock, resync_seconds=_RESYNC_INTERVAL
         )
@@ -101,7 +103,8 @@ class RoutingMesh(TrafficRouter):
         async with self._group:
             self._group.create_task(self._balancer.run())
             self._group.create_task(self._watch_view())
-            self._group.create_task(self._table.watch(self._loop.wake, self._clock))
+            for table in (self._table, self._timeouts.table):
+                self._group.create_task(table.watch(self._loop.wake, self._clock))
             with self._host.watch_links(self._loop.resync, RULES):
                 await self._loop.run()
 
@@ -201,6 +204,7 @@ class RoutingMesh(TrafficRouter):
             return _SCAN_INTERVAL if self._has_new_task() else _RESYNC_INTERVAL
         if self._is_installed:
             await self._table.apply(None)
+            await self._timeouts.table.apply(None)
             await self._host.set_mesh_routes(None)
             self._ports, self._is_installed = (), False
             self._publish_results()
@@ -246,6 +250,7 @@ class RoutingMesh(TrafficRouter):
             plan.removed_backends(old_ports, ports) | dead,
             [port for protocol, port in _served(ports) - _served(old_ports) if protocol == "udp"],
         )
+        await self._timeouts.update(desired)
 
     def _publish_results(self) -> None:
         rivals = self._conflicts.rivals

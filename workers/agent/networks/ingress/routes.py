@@ -17,6 +17,7 @@ from workers.agent.networks.ingress import ipv6_proxy, virtual_ips
 from workers.agent.networks.ingress.plan import Plan
 from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS, NAME, mark
 from workers.agent.networks.routing_rules import Group
+from workers.common.nftables import timeouts
 from workers.common.nftables.rules import delete_table
 
 log = get_logger(__name__)
@@ -97,6 +98,7 @@ async def remove() -> None:
     """Remove everything that load balancing has added to this host."""
     await _remove_virtual_ips()
     await delete_table(NAME)
+    await delete_table(timeouts.TABLE)
     await remove_mesh()
 
 

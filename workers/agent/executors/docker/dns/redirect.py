@@ -3,11 +3,14 @@
 The rules are in the container's network namespace, so they last exactly as long as its run.
 """
 
+import contextlib
 import os
 from typing import Final
 
 from swarmd.state.dns_clients import DOCKER_RESOLVER
-from swarmd.system.commands import run_async
+from swarmd.system.commands import CommandError, run_async
+from workers.common.nftables import timeouts
+from workers.common.nftables.tables import render_replace
 
 _TABLE: Final = "ip swarmd-resolver"
 # The queries have a loopback source address, which the kernel routes only with route_localnet.
@@ -25,8 +28,18 @@ nft -f -
 
 async def install(namespace: int, server: str) -> None:
     """Install the rules in an open namespace, unless it has them. Raise CommandError."""
-    enter = ("nsenter", f"--net=/proc/{os.getpid()}/fd/{namespace}")
-    await run_async(*enter, "sh", "-c", _INSTALL, stdin=_render(server))
+    await run_async(*_enter(namespace), "sh", "-c", _INSTALL, stdin=_render(server))
+
+
+async def limit_tracking(namespace: int, domain_port: int) -> None:
+    """Expire the proxy's connections early, because NAT rules make the namespace track them."""
+    table = timeouts.build_table([domain_port], {"prerouting": "fib daddr type local"})
+    with contextlib.suppress(CommandError):  # The mesh logs it if the host lacks support.
+        await run_async(*_enter(namespace), "nft", "-f", "-", stdin=render_replace(table))
+
+
+def _enter(namespace: int) -> tuple[str, str]:
+    return "nsenter", f"--net=/proc/{os.getpid()}/fd/{namespace}"
 
 
 def _render(server: str) -> str:

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.networking import endpoints
+from swarmd.api.networking import endpoints, listening
 from swarmd.logs import fields, get_logger
 from swarmd.state import engine_bridges
 from swarmd.state.dns_clients import DnsClients
@@ -88,6 +88,8 @@ class TaskDns:
             processes.network_namespace(current.pid, current.id) as namespace,
         ):
             await redirect.install(namespace, await self._node_address())
+            for port in filter(listening.is_domain_port, self._task.endpoint.ports):
+                await redirect.limit_tracking(namespace, port.target_port)
         self._redirected_pid = current.pid
 
     async def _register(self) -> None:
