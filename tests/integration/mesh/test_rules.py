@@ -3,6 +3,7 @@
 import asyncio
 import socket
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 from swarmd.clock import SystemClock
 from swarmd.system.commands import run, run_async
@@ -10,11 +11,13 @@ from tests.support.cluster import wait
 from tests.support.conntrack import remaining_seconds
 from tests.support.namespaces import enter_network_namespace, in_network_namespace
 from tests.support.networks import lan
-from workers.agent.networks.ingress import conntrack_timeouts, ruleset
+from workers.agent.networks.ingress import conntrack, conntrack_timeouts, ruleset
 from workers.agent.networks.ingress.plan import Attachment, Peer, Plan, PublishedPort
 from workers.common.nftables import rules as module
 from workers.common.nftables.rules import ManagedTable
 from workers.common.nftables.tables import Elements, Table, render_replace
+
+SYSCTLS = Path("/proc/sys/net/netfilter")
 
 
 def make_table(ports):
@@ -74,3 +77,14 @@ def test_only_closed_connections_of_the_proxy_expire_early():
         wait(lambda: len(remaining_seconds(host, "")) == len(others), "the expiry")
         for address, port in others:
             assert remaining_seconds(host, f"-d {address} --dport {port}")[0] > 2
+
+
+def test_expired_entries_are_freed():
+    with lan() as net, in_network_namespace(net.host().name):
+        run("nft", "table t { chain c { type filter hook output priority 0; ct state new; }; }")
+        (SYSCTLS / "nf_conntrack_udp_timeout").write_text("0")
+        with socket.socket(type=socket.SOCK_DGRAM) as client:
+            for port in range(1, 2000):
+                client.sendto(b"", ("127.0.0.1", port))
+        conntrack.free_expired()
+        assert int((SYSCTLS / "nf_conntrack_count").read_text()) <= 500

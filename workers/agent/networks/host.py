@@ -1,6 +1,7 @@
 """All access of the networking control loops to their host. The simulation replaces it."""
 
 import asyncio
+import contextlib
 import os
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager
@@ -130,6 +131,10 @@ class NetworkHost:
 
     async def delete_misdirected_flows(self, vips: Collection[VirtualIP]) -> None:
         await asyncio.to_thread(conntrack.delete_misdirected, vips)
+
+    async def free_expired_flows(self) -> None:
+        with contextlib.suppress(OSError):  # The kernel frees them later.
+            await asyncio.to_thread(conntrack.free_expired)
 
     async def has_pending_connections(self, address: str, pid: int) -> bool:
         """Return whether a handshake with the address or an accept by the process is pending."""

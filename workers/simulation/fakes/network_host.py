@@ -142,6 +142,9 @@ class SimulatedNetworkHost(NetworkHost):
     async def count_connections(self, address: str, published_port: int) -> int:
         return 0
 
+    async def free_expired_flows(self) -> None:
+        """Do nothing."""
+
     async def has_pending_connections(self, address: str, pid: int) -> bool:
         process = self.engine.find(pid)
         return process is not None and process.is_hung

@@ -14,6 +14,7 @@ import socket
 import struct
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
 
 from workers.agent.networks.ingress.plan import Backend
@@ -49,6 +50,9 @@ _PROTOCOLS: Final = {"tcp": 6, "udp": 17, "sctp": 132}
 _PROTOCOL_NAMES: Final = {number: name for name, number in _PROTOCOLS.items()}
 _MAX_FILTERED_DUMPS: Final = 16  # each one walks the kernel's whole table
 _BUFFER_BYTES: Final = 1 << 18
+_COUNT: Final = Path("/proc/sys/net/netfilter/nf_conntrack_count")
+_FEW_ENTRIES: Final = 500
+_UNUSED_ADDRESS: Final = "240.93.0.0"
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +120,13 @@ def delete_misdirected(vips: Collection[VirtualIP]) -> None:
         for address in list(targets) if len(targets) <= _MAX_FILTERED_DUMPS else [""]:
             for entry in list(filter(is_misdirected, _list_entries(connection, original=address))):
                 _delete(connection, entry)
+
+
+def free_expired() -> None:
+    """Free the expired entries, which otherwise count towards the limit for up to a minute."""
+    if int(_COUNT.read_text()) > _FEW_ENTRIES:
+        with _connect() as connection:
+            list(_list_entries(connection, _UNUSED_ADDRESS))  # Even an empty dump frees them.
 
 
 def _can_move(entry: Entry) -> bool:

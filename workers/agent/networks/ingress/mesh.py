@@ -251,6 +251,8 @@ class RoutingMesh(TrafficRouter):
             [port for protocol, port in _served(ports) - _served(old_ports) if protocol == "udp"],
         )
         await self._timeouts.update(desired)
+        if is_resync and any(port.replicas for port in ports):
+            await self._host.free_expired_flows()
 
     def _publish_results(self) -> None:
         rivals = self._conflicts.rivals
