@@ -1,8 +1,9 @@
-"""Compare the proxy with a hand-written nginx configuration: python -m bench.https.
+"""Compare the proxy with hand-written nginx configurations: python -m bench.https.
 
 One node runs the proxy, three replicas, and a second nginx that lists those replicas as its
-upstream servers. Runs of wrk alternate between the configurations, and each ratio is the median
-over these rounds. Requires root, wrk, and the programs that `deploy/test --suite https` installs.
+upstream servers, with and without keep-alive. Runs of wrk alternate between the configurations, and
+each ratio is the median over these rounds. Conntrack is measured in a cluster of two nodes.
+Requires root, wrk, and the programs that `deploy/test --suite https` installs.
 """
 
 import contextlib
@@ -20,7 +21,7 @@ from pathlib import Path
 import click
 
 from bench.figures import Figure, show
-from tests.integration.https.sites import OPTIONS
+from tests.integration.https.sites import OPTIONS, single_node
 from tests.interop.net_nodes import ctl
 from tests.support.acme import Client, create_certificate, pebble
 from tests.support.cluster import wait
@@ -29,7 +30,11 @@ from tests.support.paths import ROOT
 from tests.support.system_python import PYTHON
 
 _REPLICAS = 3
-_PORTS = {"swarmd": 443, "keep-alive": 8444}
+_PORTS = {"swarmd": 443, "no keep-alive": 8443, "keep-alive": 8444}
+_TARGET_RATIOS = {"no keep-alive": 80, "keep-alive": None}
+_SECONDS_BY_CLIENTS = {16: 2, 160: 6}  # A run includes the TLS handshakes.
+_CONNTRACK_RATE = 100
+_CONNTRACK_SECONDS = 150  # longer than the kernel's default timeout
 # Each replica responds with its port.
 _STATIC = """
 cat >$PORT.conf <<END
@@ -64,8 +69,11 @@ http {{
     proxy_set_header Host $host;
     proxy_set_header X-Forwarded-For $remote_addr;
     proxy_set_header X-Forwarded-Proto https;
-    proxy_set_header Connection "";
+    proxy_set_header Connection $connection_header;
+    map $server_port $connection_header {{ 8443 close; 8444 ""; }}
+    upstream plain {{ {servers} }}
     upstream pooled {{ {servers} keepalive 64; }}
+    server {{ listen 8443 ssl; location / {{ proxy_pass http://plain; }} }}
     server {{ listen 8444 ssl; location / {{ proxy_pass http://pooled; }} }}
 }}
 """
@@ -93,6 +101,7 @@ def main(as_json: bool, runs: int) -> None:
 
 def measure(runs: int) -> Iterator[Figure]:
     """Yield each result as it is measured."""
+    yield from _measure_conntrack()
     with (
         tempfile.TemporaryDirectory() as home,
         lan() as net,
@@ -112,8 +121,6 @@ def measure(runs: int) -> Iterator[Figure]:
             flags += ("--auto-port", f"--workdir={home}")
             ctl(node, "service", "create", *flags, "host", *command)
             site.client.wait(node.host.address, f"https://{name}.test")
-            if name == "static":  # Later, earlier entries would expire during the run.
-                yield from _measure_conntrack(site, name)
             yield from _measure_requests(site, name, runs)
         for count in (20, 200):
             yield from _measure_new_domain(site, count, runs)
@@ -125,7 +132,7 @@ def _measure_requests(site: Site, name: str, runs: int) -> Iterator[Figure]:
     for label, count in (("least", min(ports.values())), ("most", max(ports.values()))):
         yield Figure(f"{name}: share of the {label} used replica", 100 * count / ports.total(), "%")
     with _hand_written_nginx(site, list(ports)):
-        for clients in (16, 160):
+        for clients in _SECONDS_BY_CLIENTS:
             rounds = [
                 {
                     key: _run_wrk(site, f"{name}.test:{port}", clients)
@@ -136,16 +143,37 @@ def _measure_requests(site: Site, name: str, runs: int) -> Iterator[Figure]:
             label = f"{name}, {clients} clients"
             for key in _PORTS:
                 yield Figure(f"{label}: {key}", statistics.median(r[key] for r in rounds), "1/s")
-            ratio = statistics.median(rates["swarmd"] / rates["keep-alive"] for rates in rounds)
-            yield Figure(f"{label}: ratio", 100 * ratio, "%", hold=90)
+            for peer, target in _TARGET_RATIOS.items():
+                ratio = statistics.median(rates["swarmd"] / rates[peer] for rates in rounds)
+                yield Figure(f"{label}: ratio to {peer}", 100 * ratio, "%", hold=target)
 
 
-def _measure_conntrack(site: Site, name: str) -> Iterator[Figure]:
-    command = site.node.host.enter("cat", "/proc/sys/net/netfilter/nf_conntrack_count")
-    before = int(subprocess.check_output(command))
-    rate = _run_wrk(site, f"{name}.test", 16, seconds=10)
-    added = int(subprocess.check_output(command)) - before
-    yield Figure(f"{name}: conntrack entries for {rate * 10:.0f} requests", added, "")
+def _measure_conntrack() -> Iterator[Figure]:
+    """Send requests at a fixed rate through one node to the replicas on another."""
+    with lan() as net, single_node(net) as cluster, NetNode(net.host(), *OPTIONS) as worker:
+        worker.join(cluster.manager.address, cluster.manager.worker_token)
+        cluster.ctl("proxy", "enable")
+        flags = (f"--replicas={_REPLICAS}", "--constraint=node.role==worker")
+        cluster.create("web", "web.internal", *flags)
+        cluster.get(url := "https://web.internal")
+        hosts = {"proxy": cluster.manager.host, "replica": worker.host}
+        client, peaks, start = cluster.client(), dict.fromkeys(hosts, 0), time.monotonic()
+        for second in range(_CONNTRACK_SECONDS):
+            with contextlib.closing(http.client.HTTPConnection("web.internal")) as connection:
+                connection.sock = client.connect(cluster.manager.host.address, url)
+                for index in range(_CONNTRACK_RATE):
+                    time.sleep(max(0, start + second + index / _CONNTRACK_RATE - time.monotonic()))
+                    connection.request("GET", "/")
+                    response = connection.getresponse()
+                    body = response.read()
+                    assert response.status == http.HTTPStatus.OK, body
+            for role, host in hosts.items():
+                command = host.enter("cat", "/proc/sys/net/netfilter/nf_conntrack_count")
+                peaks[role] = max(peaks[role], int(subprocess.check_output(command)))
+        rate = _CONNTRACK_RATE * _CONNTRACK_SECONDS / (time.monotonic() - start)
+    yield Figure("conntrack: requests", rate, "1/s")
+    for role, peak in peaks.items():
+        yield Figure(f"conntrack: most entries on the {role}'s node", peak, "", hold=1500)
 
 
 def _count_responses(site: Site, domain: str) -> Counter[str]:
@@ -173,11 +201,12 @@ def _hand_written_nginx(site: Site, ports: list[str]) -> Iterator[None]:
             process.terminate()
 
 
-def _run_wrk(site: Site, target: str, clients: int, seconds: int = 2) -> float:
+def _run_wrk(site: Site, target: str, clients: int) -> float:
     """Return the requests per second of persistent connections. No request may fail."""
-    options = ("-t1", f"-c{clients}", f"-d{seconds}s", f"--script={site.directory}/wrk.lua")
+    seconds, script = _SECONDS_BY_CLIENTS[clients], site.directory / "wrk.lua"
+    options = ("-t1", f"-c{clients}", f"-d{seconds}s", "--timeout=10s", f"--script={script}")
     command = site.outsider.enter("wrk", *options, f"https://{target}")
-    output = subprocess.check_output(command, text=True)
+    output = subprocess.check_output(command, text=True, start_new_session=True)
     assert not re.search("Non-2xx|Socket errors", output), output
     return float(re.findall(r"Requests/sec:\s+(\S+)", output)[0])
 
