@@ -3,7 +3,8 @@
 - Former managers are removed. Their certificates are revoked and their tasks are orphaned, so the
   orchestrators replace them.
 - This host becomes a new node with the labels and availability of the manager that it was, or else
-  of the former leader. If it still has that manager's state directory, it also keeps its pins.
+  of the former leader. If it still has that manager's state directory, it also keeps its pins
+  and the services that are constrained to its ID.
 - Nodes that were being promoted remain workers.
 - All other nodes keep their certificates and tasks.
 - Data may have been created or moved since the backup, so the nodes have to report it again.
@@ -12,7 +13,7 @@ The store version jumps far ahead. The cluster kept issuing versions after the b
 clients must never see the same version for two different states.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
 from swarmd import api
@@ -145,6 +146,19 @@ def _keep_pins(tx: _Transaction, old_id: str, new_id: str) -> None:
         elif isinstance(obj, ReplicaData) and obj.home.node_id == old_id:
             obj.home.node_id = new_id  # The replica waits until the node reports the data.
             tx.put("data", obj)
+        elif isinstance(obj, api.Service):
+            if _retarget((obj.spec.task, obj.previous_spec.task), old_id, new_id):
+                tx.put("service", obj)
+        elif isinstance(obj, api.Task) and _retarget((obj.spec,), old_id, new_id):
+            tx.put("task", obj)
+
+
+def _retarget(specs: Iterable[api.TaskSpec], old_id: str, new_id: str) -> bool:
+    """Replace a node's ID in the constraints, and return whether any has changed."""
+    affected = [spec.placement for spec in specs if old_id in tasks.node_constraint(spec)]
+    for placement in affected:
+        placement.constraints[:] = [text.replace(old_id, new_id) for text in placement.constraints]
+    return bool(affected)
 
 
 def _distrust_data(tx: _Transaction, version: int, local_id: str) -> None:

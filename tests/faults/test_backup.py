@@ -13,6 +13,7 @@ import pytest
 from swarmd import api
 from tests.support import builders
 from tests.support.cluster import RealNode, wait
+from tests.support.start_methods import start_program, wait_replaced
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(180)]
 
@@ -79,3 +80,19 @@ def test_manager_crash_during_backup_leaves_no_partial_file(node: RealNode, tmp_
     assert stderr.startswith("Error: ")
     assert 1 == len(stderr.splitlines())
     assert [] == list(tmp_path.iterdir())
+
+
+def test_started_program_returns_after_a_restore_on_its_host(
+    node: RealNode, tmp_path: Path
+) -> None:
+    node.run()
+    pid = start_program(node, "bot")
+    (tmp_path / "key").write_text("a long passphrase")
+    arguments = f"--passphrase-file={tmp_path}/key", f"{tmp_path}/backup"
+    node.ctl("backup", *arguments).check_returncode()
+    node.swarmd("stop", "--tasks").check_returncode()
+    node.swarmd("restore", "--force", *arguments).check_returncode()
+    node.run()
+    pid = wait_replaced(node, "bot", [pid])
+    node.ctl("restart", "bot").check_returncode()
+    wait_replaced(node, "bot", [pid])
