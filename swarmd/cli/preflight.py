@@ -18,7 +18,9 @@ from swarmd.config import NodeConfig, flag_name
 from swarmd.errors import CannotBootError, InvalidArgumentError
 from swarmd.node.listeners import TCP, check_tls
 from swarmd.rpc.sockets import bind_remote, bind_remote_api, split_host_port
+from swarmd.state import supervisords
 from swarmd.state.state_dir import MAX_SOCKET_PATH_BYTES, StateDir, supervisord_socket
+from swarmd.system.etcd_program import find_etcd
 
 _NOT_SAVED: Final = VARIABLES | {FORCE_NEW_CLUSTER, STATE_DIR}
 _ENGINE_SCHEMES: Final = ("supervisor", "unix", "tcp")
@@ -134,6 +136,10 @@ def check_values(config: NodeConfig) -> None:
         if urlsplit(address).scheme not in _ENGINE_SCHEMES:
             expected = "supervisor://, unix:///PATH or tcp://HOST:PORT"
             raise click.ClickException(f"invalid --engine-addr {address}: expected {expected}")
+        if urlsplit(address).scheme == "supervisor":
+            supervisords.engine_url(address)
+    if config.store == "etcd" and StateDir(config.state_dir).store.exists():
+        find_etcd()
     for address in config.listen_engine_api:
         if address.startswith(TCP):
             check_tls(address, config.engine_api_tls)

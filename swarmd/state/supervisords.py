@@ -11,10 +11,25 @@ import socket
 from pathlib import Path
 from typing import Final
 
-from swarmd.state.state_dir import StateDir, supervisord_socket, update_file
+from swarmd.errors import CannotBootError
+from swarmd.state.state_dir import MAX_SOCKET_PATH_BYTES, StateDir, supervisord_socket, update_file
 from swarmd.system.proc_sockets import open_files
 
 UNIX: Final = "unix://"
+_SCHEME: Final = "supervisor://"
+
+
+def engine_url(address: str) -> str:
+    """Convert an engine address to a server URL, or "" without a path. Raise CannotBootError."""
+    path = address.removeprefix(_SCHEME)
+    if not address.startswith(_SCHEME) or (path and not path.startswith("/")):
+        raise CannotBootError(f"engine address {address} is not supervisor:///path/to.sock")
+    if len(os.fsencode(path)) > MAX_SOCKET_PATH_BYTES:
+        raise CannotBootError(
+            f"engine address {address}: the socket path must be at most"
+            f" {MAX_SOCKET_PATH_BYTES} bytes"
+        )
+    return f"{UNIX}{path}" if path else ""
 
 
 def own_url(directory: Path) -> str:

@@ -49,9 +49,18 @@ def test_running_node_does_not_conflict_with_its_own_port(node):
 
 
 @pytest.mark.parametrize(
-    "text", ['log-levle = "info"', "log-level = info", 'log-level = "loud"', 'engine-addr = "x"']
+    "text",
+    [
+        'log-levle = "info"',
+        "log-level = info",
+        'log-level = "loud"',
+        'engine-addr = "x"',
+        'engine-addr = "supervisor:/"',
+        'store = "etcd"',
+    ],
 )
-def test_invalid_file_is_an_error_while_the_node_runs(node, tmp_path, text):
+def test_invalid_file_is_an_error_while_the_node_runs(node, tmp_path, monkeypatch, text):
+    monkeypatch.setitem(node.environment, "PATH", str(tmp_path))  # without etcd
     (path := tmp_path / "swarmd.toml").write_text(text)
     result = node.swarmd("doctor", "--json", f"--config={path}")
     assert result.returncode == 1, result.stderr

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import json
-import os
 from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path
@@ -16,13 +15,11 @@ from swarmd.api.scheduling.node_problems import PENDING_RESTART, ProblemKind
 from swarmd.clock import Clock
 from swarmd.concurrency import time_limit
 from swarmd.config import NodeConfig
-from swarmd.errors import CannotBootError
 from swarmd.logs import fields, get_logger
 from swarmd.state import supervisords
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.dynamic_ports import DynamicPorts
 from swarmd.state.state_dir import (
-    MAX_SOCKET_PATH_BYTES,
     StateDir,
     make_socket_directory,
 )
@@ -49,7 +46,6 @@ from workers.agent.problems import Problems
 log = get_logger(__name__)
 
 _SHUTDOWN_TIMEOUT: Final = 1.0
-_SCHEME: Final = "supervisor://"
 
 
 class SupervisorExecutor:
@@ -72,7 +68,7 @@ class SupervisorExecutor:
     ) -> None:
         """Initialize the executor. Raise CannotBootError if the address is invalid or too long."""
         self.address = address
-        self._configured_url = _socket_url(address)
+        self._configured_url = supervisords.engine_url(address)
         self._url = self._configured_url
         self._saved_tasks: Sequence[api.Task] | None = None
         self._problems = problems or Problems()
@@ -285,16 +281,3 @@ def _notify_path(dirs: TaskDirs) -> Path:
     with contextlib.suppress(OSError):  # The link reports it.
         make_socket_directory(dirs.disk.supervisor)
     return dirs.disk.own_supervisord_socket.with_name(dirs.disk.notify_socket.name)
-
-
-def _socket_url(address: str) -> str:
-    """Convert an engine address to a server URL, or an empty string if it has no path."""
-    path = address.removeprefix(_SCHEME)
-    if not address.startswith(_SCHEME) or (path and not path.startswith("/")):
-        raise CannotBootError(f"engine address {address} is not supervisor:///path/to.sock")
-    if len(os.fsencode(path)) > MAX_SOCKET_PATH_BYTES:
-        raise CannotBootError(
-            f"engine address {address}: the socket path must be at most"
-            f" {MAX_SOCKET_PATH_BYTES} bytes"
-        )
-    return f"unix://{path}" if path else ""
