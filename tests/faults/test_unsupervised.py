@@ -85,6 +85,7 @@ def test_failing_agent_leaves_the_manager_running_and_alerts(host, receiver, lin
             assert "missing_library" in host.swarmd("restart").stderr
         manager = host.worker_pid("manager")
         wait(lambda: event in receiver.events(), "the alert")
+        assert any("agent" in alert["text"] for alert in receiver.accepted)
         assert host.swarmd("status", "--check").returncode == 4
         os.kill(crashed, signal.SIGKILL)
     wait_replaced(host, "bot", [crashed])
@@ -107,6 +108,7 @@ def test_commands_report_no_success_without_the_agent(host):
         assert host.swarmd("status", "crashed").returncode == 4
         assert re.search("error +node .*missing_library", host.swarmd("doctor").stdout)
         wait(lambda: "no other node" in host.tasks(unpinned)[0].status.err, "the kept task")
+        assert "agent is not running" in host.ctl("status", "stopped").stdout
         for result in (host.swarmd("stop", "stopped"), host.swarmd("rm", "removed")):
             assert result.returncode == 1, result
     wait(lambda: not (copies(host, "stopped") or copies(host, "removed")), "the late effect")

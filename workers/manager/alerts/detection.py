@@ -26,6 +26,7 @@ DOMAIN: Final = "domain-"
 """The prefix of the names of the topics for certificates."""
 AGENT_SECONDS: Final = 40.0
 """How long a node may wait for its agent without an alert."""
+_NO_AGENT: Final = "its agent is not running, so nothing restarts its programs; see `swarmd status`"
 _REMINDER_DAYS: Final = 7
 _MAX_MESSAGE_CHARS: Final = 500
 RESOLVED: Final = "resolved"
@@ -57,6 +58,8 @@ def observe_node(node: api.Node) -> Iterator[Observation]:
     topic, alert = f"node/{node.id}", Alert(node_id=node.id, node_name=name)
     if nodes.is_down(node):
         reason = node.status.message or "no heartbeat"
+        if nodes.leads_without_agent(node):
+            reason += f": {_NO_AGENT}"
         yield observation(topic, "down", alert, "node.down", f"node {name} is down: {reason}")
     elif nodes.is_ready(node):
         yield observation(topic, RESOLVED, alert, "node.recovered", f"node {name} is ready again")
@@ -76,11 +79,8 @@ def awaits_agent(node: api.Node) -> bool:
 
 def missing_agent(node: api.Node) -> Observation:
     """Return the problem of a node that has waited too long. It ends once the node is ready."""
-    message = (
-        "its agent is not running, so nothing restarts its programs; see `swarmd status` there"
-    )
     name = node.description.hostname or node.id
-    return _node_problem(node.id, name, ProblemKind.PROCESSES, message)
+    return _node_problem(node.id, name, ProblemKind.PROCESSES, _NO_AGENT)
 
 
 def _node_problem(node_id: str, name: str, kind: ProblemKind, message: str) -> Observation:

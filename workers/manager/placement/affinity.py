@@ -295,6 +295,8 @@ def pin_message(tx: ReadTx, task: api.Task, node_id: str, reason: str = "", caus
     node, service = tx.nodes.get(node_id), tx.services.get(task.service_id)
     hostname = node_id if node is None else node.description.hostname or node_id
     reason = "removed" if node is None else nodes.why_unavailable(node) or reason
+    if nodes.leads_without_agent(node):  # The host and its data are intact.
+        cause = "its agent is not running"
     if cause:
         return TaskCondition.PINNED.text(f"{hostname} ({reason}) because {cause}")
     if services.is_global(service):
