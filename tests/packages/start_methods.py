@@ -54,6 +54,7 @@ def test_programs_never_run_twice(cloud):
     (server.tree / "srv/watch").write_text(WATCH)
     server.check(f"systemd-run sh /srv/watch; {RUN}")
     server.wait("swarmd status")
+    assert "runs outside swarmd.service" in server.run("systemctl enable swarmd; swarmd doctor")[1]
     server.check("cd /srv/shop; swarmd deploy stack.yml")
     pids = working_pids(server)
     for step in (f"{CTRL_C}; swarmd start", "swarmd stop; systemctl start swarmd", KILL_NODE):

@@ -149,12 +149,17 @@ def check_boot(config: NodeConfig) -> Iterator[Finding]:
     """Check that the node starts when the host boots."""
     state_dir = StateDir(config.state_dir)
     unit = find_unit(state_dir)
-    if unit and unit.enabled:
-        yield ok(f"{UNIT} is enabled")
-    elif unit:
-        yield warning(f"{UNIT} is not enabled at boot", "systemctl enable swarmd")
-    elif not uses_saved_options(state_dir):
+    if not uses_saved_options(state_dir) and not (unit and unit.enabled):
         yield skipped("the node runs under your own supervisord")
+    elif unit and not unit.enabled:
+        yield warning(f"{UNIT} is not enabled at boot", "systemctl enable swarmd")
+    elif unit and not unit.main_pid and NodeReport.read(state_dir).alive:
+        yield warning(
+            f"the node runs outside {UNIT}, so a reboot stops its programs in no order",
+            "run `swarmd stop`, and then `systemctl start swarmd`",
+        )
+    elif unit:
+        yield ok(f"{UNIT} is enabled")
     else:
         command = shlex.join(["swarmd", "start", "--state-dir", str(config.state_dir)])
         yield warning(
