@@ -142,13 +142,8 @@ class Nginx:
     def _inspect_host(self) -> Host:
         make_directory(self._directory)  # It shows `swarmd doctor` that this node is selected.
         self._program, version = nginx_program.find_nginx()
-        try:
-            pwd.getpwnam(config.USER)
-        except KeyError:
-            # A shared user would let tasks read the keys from the memory of the workers.
-            options = ("--system", "--user-group", "--no-create-home", "--home-dir=/nonexistent")
-            useradd = nginx_program.which("useradd") or "useradd"
-            commands.run(useradd, *options, "--shell=/bin/false", config.USER)
+        if not _has_user():
+            _create_user()
         self._directory.chmod(0o711)  # for the workers; the parent keeps all other users out
         if not (certificate := self._directory / config.ADDRESS_CERTIFICATE).exists():
             swap_file(certificate, files.create_address_certificate())
@@ -261,6 +256,25 @@ class Nginx:
         deadline = self._clock.monotonic() + seconds
         while not condition() and self._clock.monotonic() < deadline:
             await self._clock.sleep(_POLL_SECONDS)
+
+
+def _has_user() -> bool:
+    try:
+        pwd.getpwnam(config.USER)
+    except KeyError:
+        return False
+    return True
+
+
+def _create_user() -> None:
+    """Create the workers' user. A shared one would let tasks read the keys from their memory."""
+    options = ("--system", "--user-group", "--no-create-home", "--home-dir=/nonexistent")
+    useradd = nginx_program.which("useradd") or "useradd"
+    try:
+        commands.run(useradd, *options, "--shell=/bin/false", config.USER)
+    except commands.CommandError:
+        if not _has_user():  # Another node on this host may have just created it.
+            raise
 
 
 def _has_ipv6() -> bool:
