@@ -26,7 +26,7 @@ def test_stopped_node(node):
     assert node.task_processes() == pids
     follow(node, swarmd(node, "stop"), "swarmd stop --tasks")
     assert node.task_processes() == {}
-    follow(node, swarmd(node, "restart", fails=True), "swarmd start")
+    swarmd(node, "restart")
     wait_replicas(node, "web", "1/1")
 
 
