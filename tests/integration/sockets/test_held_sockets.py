@@ -1,5 +1,6 @@
 """The life of a held socket: how it is created, passed, repaired and closed."""
 
+import contextlib
 import os
 import pwd
 import shlex
@@ -85,7 +86,7 @@ def test_client_waits_while_no_task_and_no_agent_runs(site):
     serve(site, f"--socket {path}")
     assert "1 0" == ask(path)
     (pid,) = site.pids()
-    os.kill(site.node.worker_pid("manager"), signal.SIGSTOP)
+    os.kill(manager := site.node.worker_pid("manager"), signal.SIGSTOP)
     os.kill(pid, signal.SIGKILL)
     wait(lambda: pid not in site.node.task_processes(), "the exit")
     with connect(path) as client:
@@ -93,7 +94,9 @@ def test_client_waits_while_no_task_and_no_agent_runs(site):
         try:
             assert b"1 0" == client.recv(100)
         finally:
-            os.kill(site.node.worker_pid("manager"), signal.SIGCONT)
+            with contextlib.suppress(ProcessLookupError):  # The parent kills a hung manager.
+                os.kill(manager, signal.SIGCONT)
+    site.node.settled()
     site.node.wait_ready()
 
 
