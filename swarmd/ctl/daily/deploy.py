@@ -14,9 +14,10 @@ from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import list_labelled
-from swarmd.ctl.commands.stack import attempts, files
+from swarmd.ctl.commands.stack import files
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.rollout.options import Options, deployment_options
+from swarmd.ctl.stacks import attempts
 from swarmd.ctl.supervisord import detection
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmError
 

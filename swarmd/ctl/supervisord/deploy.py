@@ -15,10 +15,10 @@ from swarmd.api.settings import kinds
 from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_labelled, list_stack_objects
-from swarmd.ctl.commands.stack import rollout
-from swarmd.ctl.commands.stack.dry_run import describe_deployment
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.options import Options
+from swarmd.ctl.stacks import rollout
+from swarmd.ctl.stacks.dry_run import describe_deployment
 from swarmd.ctl.supervisord import detached, local_node, move, operations
 from swarmd.ctl.supervisord.plan import make_plan
 from swarmd.ctl.supervisord.settings import EndpointSettings

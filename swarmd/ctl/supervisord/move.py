@@ -27,11 +27,11 @@ from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.settings import options as service_options
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_named, list_stack_objects, list_tasks
-from swarmd.ctl.commands.stack import rollout
-from swarmd.ctl.commands.stack.remove import list_stack, remove_objects
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.ctl.rollout.following import follow
 from swarmd.ctl.rollout.options import Options
+from swarmd.ctl.stacks import rollout
+from swarmd.ctl.stacks.removal import list_stack, remove_objects
 from swarmd.ctl.supervisord import checks, detached, local_node, operations, predecessor, programs
 from swarmd.ctl.supervisord.plan import Plan
 from swarmd.ctl.supervisord.predecessor import Predecessor

@@ -22,10 +22,10 @@ from swarmd.api.replicas import slots
 from swarmd.api.settings import options
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_named, list_stack_objects, list_tasks
-from swarmd.ctl.commands.stack import deploy
-from swarmd.ctl.commands.stack.dry_run import describe_deployment
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.importers.supervisor import start_order
+from swarmd.ctl.stacks import deploy
+from swarmd.ctl.stacks.dry_run import describe_deployment
 from swarmd.ctl.supervisord import programs
 from swarmd.errors import NotFoundError
 

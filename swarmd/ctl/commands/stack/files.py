@@ -20,10 +20,6 @@ from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.image_digests import RESOLVE_IMAGE_ENV
 from swarmd.ctl.client.references import find_registry_auth
 from swarmd.ctl.client.resolve import list_all, list_stack_objects
-from swarmd.ctl.commands.stack import attempts, file_variables, limited, rollout
-from swarmd.ctl.commands.stack.deploy import (
-    DeploySettings,
-)
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.network_support import excluded_node_warnings, with_cluster_networks
@@ -33,6 +29,10 @@ from swarmd.ctl.compose.text import MAX_FILE_BYTES
 from swarmd.ctl.compose.yaml_writer import with_absolute_paths, write
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.options import Options, deployment_options
+from swarmd.ctl.stacks import attempts, file_variables, limited, rollout
+from swarmd.ctl.stacks.deploy import (
+    DeploySettings,
+)
 from swarmd.ctl.supervisord import detection
 from swarmd.ctl.values import Strings, flatten
 from swarmd.errors import InvalidArgumentError, SwarmError

@@ -9,12 +9,13 @@ from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.deployments import UnsupportedError, list_deployments
 from swarmd.ctl.client.releases import call_releases
-from swarmd.ctl.commands.stack import attempts, older_managers
+from swarmd.ctl.commands.stack import older_managers
 from swarmd.ctl.output.formats import list_format_option
 from swarmd.ctl.output.history import show_history
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options, deployment_options
+from swarmd.ctl.stacks import attempts
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl stack history shop")

@@ -3,9 +3,9 @@
 from dataclasses import replace
 
 from swarmd import api
-from swarmd.ctl.commands.stack.deploy import network_warnings
 from swarmd.ctl.compose.network_support import excluded_node_warnings, with_cluster_networks
 from swarmd.ctl.compose.stack import Stack, build_stack
+from swarmd.ctl.stacks.deploy import network_warnings
 from tests.support import builders
 from tests.support.compose import make_context, project
 

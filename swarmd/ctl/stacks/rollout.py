@@ -10,14 +10,14 @@ from swarmd.api.settings import cluster_warnings
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.domains import check_domains
 from swarmd.ctl.client.resolve import list_stack_objects
-from swarmd.ctl.commands.stack import attempts
-from swarmd.ctl.commands.stack.deploy import DeploySettings, network_warnings, prepare
-from swarmd.ctl.commands.stack.dry_run import describe_deployment, list_differences
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.urls import show_urls
+from swarmd.ctl.stacks import attempts
+from swarmd.ctl.stacks.deploy import DeploySettings, network_warnings, prepare
+from swarmd.ctl.stacks.dry_run import describe_deployment, list_differences
 
 
 async def preview(

@@ -15,9 +15,9 @@ from swarmd.api.releases.equivalence import keep_stored_form
 from swarmd.api.settings import option_support, options
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_stack_objects
-from swarmd.ctl.commands.stack import deploy
 from swarmd.ctl.compose.objects import LOCAL_NETWORKS
 from swarmd.ctl.compose.stack import Stack
+from swarmd.ctl.stacks import deploy
 from swarmd.errors import InvalidArgumentError, PermissionDeniedError
 
 

@@ -45,8 +45,6 @@ from swarmd.rpc.errors import from_rpc_error
 
 PAYLOAD_KINDS: Final = ("secret", "config")
 Reporter = Callable[[str], object]
-KINDS: Final = ("service", "secret", "config", "network")
-"""The kinds of objects in a stack, in removal order."""
 
 
 _MAX_CONFLICTS: Final = 2

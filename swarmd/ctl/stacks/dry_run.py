@@ -15,10 +15,10 @@ from swarmd.api.settings import options
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import display_name, list_all, list_stack_objects, list_tasks
-from swarmd.ctl.commands.stack import deploy
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.history import format_differences
 from swarmd.ctl.output.rows import natural_sort_key
+from swarmd.ctl.stacks import deploy
 
 _NEW: Final = "(new) "  # with a name, it stands for an ID that does not exist yet
 

@@ -1,7 +1,7 @@
 """Tests for the settings that a deployment keeps from an existing service."""
 
 from swarmd import api
-from swarmd.ctl.commands.stack.deploy import desired_spec
+from swarmd.ctl.stacks.deploy import desired_spec
 
 
 def make_spec(image: str = "nginx", credentials: str = "", forced: int = 0) -> api.ServiceSpec:
