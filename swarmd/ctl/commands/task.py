@@ -12,9 +12,9 @@ from swarmd.api.enums import enum_name
 from swarmd.ctl.click_extensions import AliasedGroup, SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve
-from swarmd.ctl.commands.service.logs import logs_options, show_logs
 from swarmd.ctl.completion import complete_names, name_arguments
 from swarmd.ctl.daily.words import brief_error
+from swarmd.ctl.logs.streaming import logs_options, show_logs
 from swarmd.ctl.output.filtering import apply_filters, filter_option
 from swarmd.ctl.output.formats import (
     inspect_format_option,

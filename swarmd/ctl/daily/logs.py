@@ -7,8 +7,8 @@ from click.core import ParameterSource
 
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.commands.service.logs import logs_options, show_logs
 from swarmd.ctl.daily.client import names_argument
+from swarmd.ctl.logs.streaming import logs_options, show_logs
 from swarmd.ctl.output.render import is_terminal
 
 

@@ -6,7 +6,7 @@ import click
 
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.commands.service.logs import logs_options, show_logs
+from swarmd.ctl.logs.streaming import logs_options, show_logs
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl stack logs --follow --tail 20 shop")

@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from swarmd.ctl.commands.service.log_order import LogSorter
+from swarmd.ctl.logs.order import LogSorter
 
 
 def message(task: str, seconds: int, data: bytes) -> api.LogMessage:

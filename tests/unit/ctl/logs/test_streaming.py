@@ -8,7 +8,8 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd import api
 from swarmd.api.runtime import task_logs
-from swarmd.ctl.commands.service.logs import TextPrinter, subscription_options
+from swarmd.ctl.logs.printers import TextPrinter
+from swarmd.ctl.logs.streaming import subscription_options
 
 FLAGS = {"follow": False, "tail": "all", "since": None, "until": None, "streams": ()}
 NOW = 1_700_000_000.0

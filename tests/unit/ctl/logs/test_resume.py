@@ -1,7 +1,7 @@
 """The lines that `logs --follow` prints after it has reconnected."""
 
 from swarmd import api
-from swarmd.ctl.commands.service.log_resume import LogPositions
+from swarmd.ctl.logs.resume import LogPositions
 
 START = 100
 

@@ -8,7 +8,7 @@ import math
 from typing import Final
 
 from swarmd import api
-from swarmd.ctl.commands.service.log_order import Source
+from swarmd.ctl.logs.order import Source
 
 _OVERLAP_NANOS: Final = 10**9  # nodes compare timestamps as floating-point numbers
 _Position = tuple[int, float]

@@ -1,0 +1,1 @@
+"""Select, order and print the logs of tasks, for all log commands."""

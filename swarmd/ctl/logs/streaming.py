@@ -1,0 +1,196 @@
+"""Subscribe to the logs that the flags select, and print them.
+
+Each line is prefixed with its task, and a task's stderr is written to stderr. If some logs are
+unavailable, the command prints the rest, reports the error and exits with a non-zero status.
+"""
+
+import math
+import re
+import sys
+import time
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+import click
+
+from swarmd import api
+from swarmd.api import times
+from swarmd.api.runtime import task_logs
+from swarmd.ctl.client.connection import Control
+from swarmd.ctl.client.reconnection import wait_for_manager
+from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
+from swarmd.ctl.logs.order import in_order
+from swarmd.ctl.logs.printers import JsonPrinter, TextPrinter, create_printer
+from swarmd.ctl.logs.resume import LogPositions
+from swarmd.ctl.logs.sources import find_sources
+from swarmd.ctl.logs.times import parse_time
+from swarmd.errors import ExitStatus
+
+_DELIVERY_SECONDS: Final = 2.0  # for lines written just before --until
+_BUFFERING_HINT: Final = "the program may be buffering its output (for Python, use -u)"
+_STREAMS: Final = {
+    "stdout": api.LogStream.LOG_STREAM_STDOUT,
+    "stderr": api.LogStream.LOG_STREAM_STDERR,
+}
+_OPTIONS: Final = (
+    click.option("-f", "--follow", is_flag=True, help="Keep streaming new output"),
+    click.option(
+        "-n",
+        "--tail",
+        "--lines",
+        "tail",
+        default="all",
+        show_default=True,
+        help="Number of recent lines to show per task",
+    ),
+    click.option(
+        "--since", help="Show logs after a time (e.g. 10m, 03:00, yesterday, 2026-01-31T08:00)"
+    ),
+    click.option("--until", help="Show logs before a time, in the same formats as --since"),
+    click.option("-t", "--timestamps", is_flag=True, help="Prefix each line with its timestamp"),
+    click.option("--raw", is_flag=True, help="Omit the task and node prefix"),
+    click.option("--no-task-ids", is_flag=True, help="Omit task IDs from the prefix"),
+    click.option("--no-trunc", is_flag=True, help="Show full task IDs"),
+    click.option("--no-resolve", is_flag=True, help="Show IDs instead of names"),
+    click.option("--details", is_flag=True, help="Show attributes added by the log driver"),
+    click.option(
+        "--stream",
+        "streams",
+        multiple=True,
+        type=click.Choice(tuple(_STREAMS)),
+        help="Show only this output stream",
+    ),
+    click.option(
+        "--format",
+        "output_format",
+        type=click.Choice(("text", "json")),
+        default="text",
+        help="Output format; json prints one object per line",
+    ),
+)
+
+
+def logs_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the flags that all log commands share."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+async def show_logs(
+    control: Control, kinds: Sequence[str], names: Sequence[str], **flags: Any
+) -> int:
+    """Print logs and return the exit status. Each name is looked up in `kinds`, in order."""
+    import asyncio  # noqa: PLC0415 - deferred for startup time
+
+    sources = await find_sources(control, kinds, names)
+    services, tasks = sources.services, sources.tasks
+    task_ids = [*(task.id for task in tasks), *sources.removed]
+    if not (services or task_ids):
+        click.echo("no programs yet", err=True)
+        return 0
+    selector = api.LogSelector(service_ids=services, task_ids=task_ids)
+    request = api.SubscribeLogsRequest(selector=selector, options=subscription_options(flags))
+    request.options.follow &= bool(services or tasks)  # removed tasks write nothing more
+    if request.options.follow:
+        await _warn_about_down_nodes(control, list(services), tasks)
+    printer = create_printer(control, services, flags)
+    try:
+        printed = await _print_logs(control, request, printer)
+    except asyncio.CancelledError:  # Ctrl+C is the usual way to stop --follow
+        return ExitStatus.INTERRUPTED
+    finally:
+        printer.close()
+    if services and not flags["follow"] and sys.stderr.isatty():
+        await _note_down_nodes(control)
+    if not printed and sys.stderr.isatty():
+        hint = " in this period" if flags["since"] or flags["until"] else f"; {_BUFFERING_HINT}"
+        click.echo(f"no output from {', '.join(names) or 'any program'}{hint}", err=True)
+    return 0
+
+
+async def _print_logs(
+    control: Control, request: api.SubscribeLogsRequest, printer: TextPrinter | JsonPrinter
+) -> bool:
+    """Print the available lines before raising any error. Return whether there were any."""
+    from grpc import StatusCode, aio  # noqa: PLC0415 - deferred for startup time
+
+    follow, (_, until) = request.options.follow, task_logs.time_range(request.options)
+    is_limited = follow and until < math.inf
+    resumes = follow and bool(control.settings.hosts)
+    positions = LogPositions(request.options, time.time_ns()) if resumes else None
+    printed = False
+    while True:
+        timeout = max(0, until - time.time()) + _DELIVERY_SECONDS if is_limited else None
+        try:
+            responses = control.logs.SubscribeLogs(request, timeout=timeout)
+            async for messages in in_order(responses, follow=follow):
+                for message in messages:
+                    is_due = until == math.inf or times.seconds(message.timestamp) <= until
+                    if is_due and not (positions and positions.is_replayed(message)):
+                        printed = True
+                        await printer.show(message)
+                        if positions:
+                            positions.record(message)
+                printer.flush()
+        except aio.AioRpcError as error:
+            if is_limited and error.code() is StatusCode.DEADLINE_EXCEEDED:
+                return printed
+            if positions is None:
+                raise
+            printer.flush()
+            await wait_for_manager(control, error)
+            positions.rewind(request.options)
+        else:
+            return printed
+
+
+def subscription_options(flags: dict[str, Any]) -> api.LogSubscriptionOptions:
+    """Convert the flags to log subscription options, or raise BadParameter."""
+    options = api.LogSubscriptionOptions(
+        follow=flags["follow"],
+        tail=_parse_tail(flags["tail"]),
+        streams=[_STREAMS[name] for name in flags["streams"]],
+    )
+    now = time.time()
+    if flags["since"]:
+        options.since.CopyFrom(parse_time(flags["since"], now, "--since"))
+    if flags["until"]:
+        until = parse_time(flags["until"], now, "--until")
+        if until.ToNanoseconds() < options.since.ToNanoseconds():
+            raise click.BadParameter(
+                f"{flags['until']!r} is earlier than --since {flags['since']!r}",
+                param_hint="--until",
+            )
+        task_logs.set_until(options, until)
+        options.follow &= times.seconds(until) > now
+    return options
+
+
+def _parse_tail(text: str) -> int:
+    """Convert --tail to the API's encoding: 0 means all lines, and -n the last n - 1 lines."""
+    if text == "all":
+        return 0
+    if not re.fullmatch(r"\d{1,18}", text):
+        raise click.BadParameter(f"{text!r} is neither a number nor all", param_hint="--tail")
+    return -int(text) - 1
+
+
+async def _warn_about_down_nodes(
+    control: Control, services: Sequence[str], tasks: Sequence[api.Task]
+) -> None:
+    """Warn about down nodes up front. The manager reports them only when the stream ends."""
+    tasks = [*tasks, *(await list_tasks(control, service_ids=services) if services else ())]
+    node_ids = {task.node_id for task in tasks if task.desired_state <= api.TaskState.RUNNING}
+    for node in await list_all(control, "node"):
+        if node.id in node_ids and node.status.state == api.NodeStatus.State.DOWN:
+            click.echo(f"Warning: node {display_name(node)} ({node.id}) is down", err=True)
+
+
+async def _note_down_nodes(control: Control) -> None:
+    """Mention down nodes, which the manager skips if they have no task of the service."""
+    nodes = await list_all(control, "node")
+    down = sum(node.status.state == api.NodeStatus.State.DOWN for node in nodes)
+    if down:
+        count = "1 node is" if down == 1 else f"{down} nodes are"
+        click.echo(f"Note: {count} down; logs of removed tasks there are not shown", err=True)
