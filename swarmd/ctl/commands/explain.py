@@ -24,10 +24,10 @@ from swarmd.api.replicas import failures
 from swarmd.api.tasks import display_state
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client import programs
+from swarmd.ctl.client.breakers import list_breakers
 from swarmd.ctl.client.condition import get_condition, usage_section
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve
-from swarmd.ctl.commands.service.resume import list_breakers
 from swarmd.ctl.daily.client import complete_names
 from swarmd.ctl.output import events, explanations, states
 from swarmd.ctl.output.render import show_details, show_table, to_dict

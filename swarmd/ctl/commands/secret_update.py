@@ -12,9 +12,9 @@ from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.commands.secret import read_data
 from swarmd.ctl.completion import complete_names
-from swarmd.ctl.rollout.converge import converge
 from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options, deployment_options
+from swarmd.ctl.swarmkit.converge import converge
 
 
 def _build_command(kind: str, action: Deployment.Action.ValueType) -> click.Command:

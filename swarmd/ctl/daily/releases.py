@@ -14,10 +14,10 @@ from swarmd.ctl.commands.stack.releases import roll_back_stack
 from swarmd.ctl.daily import words
 from swarmd.ctl.daily.client import complete_names, names_argument
 from swarmd.ctl.output.render import echo_wrapped
-from swarmd.ctl.rollout.converge import converge
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.stacks.removal import list_stack, remove_objects
 from swarmd.ctl.supervisord import detection
+from swarmd.ctl.swarmkit.converge import converge
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.rpc import rollbacks
 

@@ -1,1 +1,1 @@
-"""Wait for services to converge, display their progress and explain delays and failures."""
+"""Follow operations and task moves, display their progress and explain delays and failures."""

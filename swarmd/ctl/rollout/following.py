@@ -22,7 +22,7 @@ from swarmd.ctl.client.resolve import list_named
 from swarmd.ctl.output import deployments as output
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.advice import fetch_log_tail
-from swarmd.ctl.rollout.converge import Advisor, warn_of_node_problems
+from swarmd.ctl.rollout.advisor import Advisor, warn_of_node_problems
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.progress import ProgressDisplay
 from swarmd.ctl.rollout.unclean_stops import UncleanStops

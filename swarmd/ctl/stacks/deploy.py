@@ -6,11 +6,10 @@ Nothing here affects a service, so an interrupted preparation does no harm.
 
 import contextlib
 import hashlib
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 import click
-from grpc import aio
 
 from swarmd import api
 from swarmd.api import grants, networks
@@ -28,6 +27,7 @@ from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.artifacts import pin_artifacts
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.image_digests import keep_digest, pin_images
+from swarmd.ctl.client.objects import ConflictError, Reporter, call_for_kind, wrap_rpc_error
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import display_name, list_all, list_named, list_stack_objects
 from swarmd.ctl.compose.objects import IMAGE_LABEL, LOCAL_NETWORKS
@@ -36,22 +36,13 @@ from swarmd.ctl.output.table import printable
 from swarmd.errors import (
     InvalidArgumentError,
     NotFoundError,
-    OutOfSequenceError,
-    Status,
-    SwarmError,
     UnimplementedError,
 )
-from swarmd.rpc.errors import from_rpc_error
 
 PAYLOAD_KINDS: Final = ("secret", "config")
-Reporter = Callable[[str], object]
 
 
 _MAX_CONFLICTS: Final = 2
-
-
-class _ConflictError(SwarmError):
-    """A simultaneous deployment may have created or changed the same object."""
 
 
 class DeploySettings(NamedTuple):
@@ -73,7 +64,7 @@ async def prepare(
     """Return the specs to deploy. A failure raises SwarmError with the affected object's name."""
     await check_external(control, stack)
     for _ in range(_MAX_CONFLICTS):
-        with contextlib.suppress(_ConflictError):
+        with contextlib.suppress(ConflictError):
             own = await _create_objects(control, stack, report)
             break
     else:
@@ -172,7 +163,9 @@ async def _deploy_payloads(
         if name not in versions:
             report(f"Creating {kind} {name}")
             with wrap_rpc_error("create", kind, name):
-                versions[name] = getattr(await _call(control, "Create", kind, spec=spec), kind)
+                versions[name] = getattr(
+                    await call_for_kind(control, "Create", kind, spec=spec), kind
+                )
         else:
             versions[name] = await _update_payload(control, kind, versions[name], spec, report)
     return versions
@@ -192,7 +185,7 @@ async def _update_payload(
     try:
         with wrap_rpc_error("update", kind, desired.annotations.name):
             fields = {f"{kind}_id": current.id, f"{kind}_version": current.meta.version}
-            await _call(control, "Update", kind, spec=desired, **fields)
+            await call_for_kind(control, "Update", kind, spec=desired, **fields)
     except InvalidArgumentError:
         if kind == "secret" and await keeps_secret(control, current, spec.data):
             return current
@@ -390,32 +383,3 @@ def _resolve_network_ids(spec: api.ServiceSpec, existing: Mapping[str, api.Netwo
         attachment.target = existing[attachment.target].id
     del spec.task.networks[:]
     spec.task.networks.extend(attachments)
-
-
-async def remove(control: Control, kind: str, obj: Any, report: Reporter) -> None:
-    """Report and remove an object. Raise SwarmError on failure."""
-    name = obj.spec.annotations.name
-    report(f"Removing {kind} {name}")
-    with wrap_rpc_error("remove", kind, name):
-        await _call(control, "Remove", kind, **{f"{kind}_id": obj.id})
-
-
-async def _call(control: Control, verb: str, kind: str, **fields: Any) -> Any:
-    type_name = kind.capitalize()
-    request = getattr(api, f"{verb}{type_name}Request")(**fields)
-    return await getattr(control.api, f"{verb}{type_name}")(request)
-
-
-@contextlib.contextmanager
-def wrap_rpc_error(verb: str, kind: str, name: str) -> Iterator[None]:
-    """Convert an RPC error to a SwarmError that names the failed operation and object."""
-    try:
-        yield
-    except aio.AioRpcError as error:
-        cause = from_rpc_error(error)
-        message = f"failed to {verb} {kind} {name}: {cause}"
-        if cause.status is Status.INVALID_ARGUMENT:
-            raise InvalidArgumentError(message) from error
-        if cause.status is Status.ALREADY_EXISTS or isinstance(cause, OutOfSequenceError):
-            raise _ConflictError(message) from error
-        raise SwarmError(message) from error

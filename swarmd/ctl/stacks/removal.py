@@ -6,9 +6,9 @@ import click
 
 from swarmd.api.lifecycle.dependencies import dependents_first
 from swarmd.ctl.client.connection import Control
+from swarmd.ctl.client.objects import Reporter, remove
 from swarmd.ctl.client.resolve import list_stack_objects
-from swarmd.ctl.rollout.stopped_tasks import wait_for_tasks_to_stop
-from swarmd.ctl.stacks.deploy import Reporter, remove
+from swarmd.ctl.swarmkit.stopped_tasks import wait_for_tasks_to_stop
 from swarmd.errors import (
     SwarmError,
 )

@@ -50,11 +50,11 @@ async def run(
         await _print_deploy_warnings(control, desired, members)
 
     async def deploy_from_client() -> int:
-        from swarmd.ctl.commands.stack import older_managers  # noqa: PLC0415
+        from swarmd.ctl.swarmkit import older_stacks  # noqa: PLC0415
 
         if not request.specs:
             await add_specs(request)
-        return await older_managers.deploy(control, request, options)
+        return await older_stacks.deploy(control, request, options)
 
     status = await run_deployment(control, request, options, deploy_from_client, add_specs)
     if not (status or options.detach):

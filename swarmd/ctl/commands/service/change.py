@@ -47,9 +47,9 @@ from swarmd.ctl.commands.service.releases import roll_back_service, start_canary
 from swarmd.ctl.completion import complete_names, name_arguments
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.advice import check_constraints, check_listen_addresses
-from swarmd.ctl.rollout.converge import converge
-from swarmd.ctl.rollout.scaling import Slots, find_failed_slots
 from swarmd.ctl.rollout.urls import show_urls
+from swarmd.ctl.swarmkit.converge import converge
+from swarmd.ctl.swarmkit.scaling import Slots, find_failed_slots
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc import rollbacks
 

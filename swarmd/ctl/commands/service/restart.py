@@ -12,11 +12,11 @@ from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client import replicas
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.commands.service import older_managers
 from swarmd.ctl.commands.service.flags.definitions import wait_options
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.rollout.following import run_operation
 from swarmd.ctl.rollout.options import Options
+from swarmd.ctl.swarmkit import older_services
 from swarmd.errors import FailedPreconditionError
 
 all_at_once_option: Final = click.option(
@@ -83,7 +83,7 @@ async def restart_all(
 
     async def restart_from_client() -> int:
         announce()
-        return await older_managers.restart_all(
+        return await older_services.restart_all(
             control,
             whole,
             old_tasks,

@@ -1,29 +1,15 @@
-"""The `swarmctl service resume` command, and circuit breaker status for other commands."""
-
-from collections.abc import Iterable
+"""The `swarmctl service resume` command."""
 
 import click
 
 from swarmd.api.display.words import counted
 from swarmd.api.protos.governor_pb2 import (
-    Breaker,
-    ListBreakersRequest,
     ResumeServiceRequest,
 )
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import resolve
 from swarmd.ctl.completion import name_arguments
-from swarmd.rpc.lists import if_supported
-
-
-async def list_breakers(control: Control, service_ids: Iterable[str]) -> list[Breaker]:
-    """Fetch the open circuit breakers. SwarmKit managers do not have any."""
-    ids = list(service_ids)
-    if not ids:
-        return []
-    reply = await if_supported(control.governor.ListBreakers(ListBreakersRequest(service_ids=ids)))
-    return list(reply.breakers) if reply else []
 
 
 @click.command(

@@ -17,7 +17,7 @@ from swarmd.ctl.client.updating import update_service
 from swarmd.ctl.commands.service.flags.definitions import wait_options
 from swarmd.ctl.completion import complete_names
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.converge import converge, watch_changes
+from swarmd.ctl.swarmkit.converge import converge, watch_changes
 from swarmd.errors import ExitStatus, FailedPreconditionError
 
 

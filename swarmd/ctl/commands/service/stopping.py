@@ -8,11 +8,11 @@ from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import resolve
-from swarmd.ctl.commands.service import older_managers
 from swarmd.ctl.commands.service.flags.definitions import wait_options
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.rollout.following import run_operation
 from swarmd.ctl.rollout.options import Options
+from swarmd.ctl.swarmkit import older_services
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl service stop web worker")
@@ -35,7 +35,7 @@ async def stop(
     selected = [await resolve(control, "service", name) for name in names]
     request = StartOperationRequest(action=Deployment.STOP, service_ids=[s.id for s in selected])
     fallback = partial(
-        older_managers.stop_all, control, selected, timeout_seconds, detach=detach, quiet=quiet
+        older_services.stop_all, control, selected, timeout_seconds, detach=detach, quiet=quiet
     )
     return await run_operation(control, request, Options(detach, quiet, timeout_seconds), fallback)
 
@@ -60,7 +60,7 @@ async def start(
     selected = [await resolve(control, "service", name) for name in names]
     request = StartOperationRequest(action=Deployment.START, service_ids=[s.id for s in selected])
     fallback = partial(
-        older_managers.start_all,
+        older_services.start_all,
         control,
         selected,
         timeout_seconds,

@@ -9,13 +9,13 @@ from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.deployments import UnsupportedError, list_deployments
 from swarmd.ctl.client.releases import call_releases
-from swarmd.ctl.commands.stack import older_managers
 from swarmd.ctl.output.formats import list_format_option
 from swarmd.ctl.output.history import show_history
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options, deployment_options
 from swarmd.ctl.stacks import attempts
+from swarmd.ctl.swarmkit import older_stacks
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl stack history shop")
@@ -78,7 +78,7 @@ async def roll_back_stack(control: Control, name: str, revision: int, options: O
 
     async def from_client() -> int:
         await choose(request)
-        return await older_managers.roll_back(control, name, request.revision, options)
+        return await older_stacks.roll_back(control, name, request.revision, options)
 
     if revision:
         attempts.forget(control.settings, name)

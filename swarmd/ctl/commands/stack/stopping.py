@@ -8,9 +8,9 @@ from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_stack_objects
-from swarmd.ctl.commands.service.older_managers import start_all, stop_all
 from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options, deployment_options
+from swarmd.ctl.swarmkit.older_services import start_all, stop_all
 from swarmd.errors import NotFoundError
 
 

@@ -28,23 +28,22 @@ from swarmd.api.releases.reports import describe_pause, describe_unreachable_por
 from swarmd.api.releases.verdicts import Progress, Verdict, awaits_restart, evaluate, without_slots
 from swarmd.api.tasks import is_serving
 from swarmd.concurrency import OwnedTasks, cancel_and_wait, time_limit
+from swarmd.ctl.client.breakers import list_breakers
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_tasks
-from swarmd.ctl.commands.service.resume import list_breakers
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout import scaling
-from swarmd.ctl.rollout.advice import explain_failure, explain_wait, list_node_problems
+from swarmd.ctl.rollout.advice import explain_failure, explain_wait
+from swarmd.ctl.rollout.advisor import (
+    BLOCKED_ADVICE_SECONDS,
+    Advisor,
+    warn_of_node_problems,
+)
 from swarmd.ctl.rollout.progress import ProgressDisplay
-from swarmd.ctl.rollout.separations import list_separations
 from swarmd.ctl.rollout.unclean_stops import UncleanStops
+from swarmd.ctl.swarmkit import scaling
 from swarmd.errors import ExitStatus
 
-_BLOCKED_ADVICE_SECONDS: Final = 5.0
-"""Time to wait before explaining a delay, if tasks report errors."""
-_SLOW_ADVICE_SECONDS: Final = 30.0
-"""Time to wait before explaining a delay, if there are no errors."""
 _UPDATE_START_SECONDS: Final = 2.0
-_TRANSIENT_SECONDS: Final = 3.0
 _PAUSE_FACTOR: Final = 4  # times the duration of a poll, so that polls do not slow down the manager
 _MAX_PAUSE_SECONDS: Final = 0.5
 
@@ -137,13 +136,6 @@ async def _warn_of_old_secrets(control: Control, display: ProgressDisplay) -> No
                 click.echo(f"Warning: {printable(warning)}", err=True)
 
 
-async def warn_of_node_problems(control: Control, service_ids: Collection[str]) -> None:
-    """Print the failures that can affect services even if their tasks are running."""
-    problems = await list_node_problems(control, service_ids)
-    for line in problems + await list_separations(control, service_ids):
-        click.echo(f"Warning: {printable(line)}", err=True)
-
-
 async def _run_waiters(waiters: Iterable["_ServiceWaiter"], *, stop_on_failure: bool) -> None:
     owned = OwnedTasks()
     running = [owned.start(waiter.run()) for waiter in waiters]
@@ -166,31 +158,6 @@ async def _report_timeout(
             name = service.spec.annotations.name
             click.echo(printable(f"{name}: not converged after {seconds:g} s: {reason}"), err=True)
     return 1
-
-
-@dataclass(slots=True)
-class Advisor:
-    """Explains why one service is waiting, once the delay has lasted long enough."""
-
-    control: Control
-    display: ProgressDisplay
-    _started_at: float = field(default_factory=time.monotonic)
-    _advised_at: float = 0.0
-    _reasons: dict[str, float] = field(default_factory=dict)  # when each reason first appeared
-
-    async def advise(self, service: api.Service, progress: Progress) -> float:
-        """Explain the delay if it has lasted long enough. Return the time until the next check."""
-        interval = _BLOCKED_ADVICE_SECONDS if progress.reasons else _SLOW_ADVICE_SECONDS
-        now = time.monotonic()
-        self._reasons = {reason: self._reasons.get(reason, now) for reason in progress.reasons}
-        remaining = max(self._started_at, self._advised_at) + interval - now
-        if self._reasons:  # a healthy start also waits briefly, for its network for example
-            remaining = max(remaining, min(self._reasons.values()) + _TRANSIENT_SECONDS - now)
-        if remaining > 0:
-            return remaining
-        self.display.advise(service, await explain_wait(self.control, service, progress))
-        self._advised_at = time.monotonic()
-        return interval
 
 
 @dataclass(slots=True)
@@ -233,7 +200,7 @@ class _ServiceWaiter:
         now = time.monotonic()
         if progress.verdict is Verdict.WAITING:
             self._verdict_task_ids, self._stable_since = frozenset(), now
-            return _BLOCKED_ADVICE_SECONDS
+            return BLOCKED_ADVICE_SECONDS
         if progress.is_final:
             return 0.0
         if progress.task_ids != self._verdict_task_ids:

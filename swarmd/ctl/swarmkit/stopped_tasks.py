@@ -10,8 +10,8 @@ from swarmd.api.display.words import counted
 from swarmd.concurrency import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
-from swarmd.ctl.rollout.converge import watch_changes
 from swarmd.ctl.rollout.unclean_stops import UncleanStops
+from swarmd.ctl.swarmkit.converge import watch_changes
 
 _POLL_SECONDS: Final = 5.0
 

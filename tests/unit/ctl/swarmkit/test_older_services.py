@@ -6,7 +6,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.lifecycle import stopping
-from swarmd.ctl.commands.service import older_managers as commands
+from swarmd.ctl.swarmkit import older_services as commands
 from tests.support import builders
 
 

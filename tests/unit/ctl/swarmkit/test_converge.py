@@ -5,7 +5,7 @@ import contextlib
 
 from swarmd import api
 from swarmd.api.releases.verdicts import Progress, Verdict
-from swarmd.ctl.rollout import converge
+from swarmd.ctl.swarmkit import converge
 
 
 async def test_waiter_stops_if_it_is_cancelled_just_as_its_service_changes(monkeypatch):

@@ -16,8 +16,8 @@ from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
 from swarmd.ctl.client.updating import update_service
 from swarmd.ctl.rollout import moves
-from swarmd.ctl.rollout.converge import converge
-from swarmd.ctl.rollout.stopped_tasks import wait_for_tasks_to_stop
+from swarmd.ctl.swarmkit.converge import converge
+from swarmd.ctl.swarmkit.stopped_tasks import wait_for_tasks_to_stop
 from swarmd.errors import ExitStatus, FailedPreconditionError
 from swarmd.rpc import restarts
 from swarmd.rpc.lists import get_status_name

@@ -14,13 +14,13 @@ from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import StartDeploymentRequest
 from swarmd.api.releases import canaries
 from swarmd.ctl.client.connection import Control
+from swarmd.ctl.client.objects import Reporter, remove, wrap_rpc_error
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import list_stack_objects, list_tasks
 from swarmd.ctl.client.updating import update_service
 from swarmd.ctl.output.table import printable, printable_text
-from swarmd.ctl.rollout.converge import converge
 from swarmd.ctl.rollout.options import Options
-from swarmd.ctl.stacks.deploy import Reporter, remove, wrap_rpc_error
+from swarmd.ctl.swarmkit.converge import converge
 from swarmd.errors import ExitStatus, FailedPreconditionError, SwarmError
 
 _START_SECONDS: Final = 15.0  # an update that takes longer to start waits for something else
