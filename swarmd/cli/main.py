@@ -56,7 +56,7 @@ _COMMANDS: Final = {
     "version": _command("main", ""),
     "help": _command("main", "", "show_help"),
     "chaos": _command("chaos", ""),
-    "supervisor-endpoint": LazyCommand("swarmd.ctl.supervisord.endpoint.main", "", "", "main"),
+    "supervisor-endpoint": LazyCommand("swarmd.supervisor_endpoint.main", "", "", "main"),
     "unit": _command("unit", ""),
 }
 

@@ -16,5 +16,6 @@ event listeners. Because it is an ordinary service, the node itself loads nothin
     predecessor.py  finds, stops and starts the old supervisord
     move.py         replaces it, and goes back
     detached.py     lets a move outlast its client
-    endpoint/       the server
+
+The server is in `swarmd.supervisor_endpoint`.
 """

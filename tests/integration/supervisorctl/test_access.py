@@ -12,7 +12,7 @@ import psutil
 import pytest
 
 from swarmd.api.labels import STACK
-from swarmd.ctl.supervisord.endpoint import limits
+from swarmd.supervisor_endpoint import limits
 from tests.support.cluster import wait
 from tests.support.ports import free_port
 from tests.support.supervisor_site import PASSWORD, SLEEP

@@ -25,12 +25,12 @@ from swarmd.api.replicas.state import Replica
 from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.api.settings import options
 from swarmd.ctl.supervisord import log_files, programs
-from swarmd.ctl.supervisord.endpoint import states
-from swarmd.ctl.supervisord.endpoint.cluster import Cluster
-from swarmd.ctl.supervisord.endpoint.states import View
 from swarmd.ctl.supervisord.settings import find_user
 from swarmd.errors import SwarmError
 from swarmd.rpc.node_calls import call_node
+from swarmd.supervisor_endpoint import states
+from swarmd.supervisor_endpoint.cluster import Cluster
+from swarmd.supervisor_endpoint.states import View
 
 _ALIVE: Final = (Code.STARTING, Code.RUNNING, Code.STOPPING)
 _NEWS_SECONDS: Final = 30.0  # a new endpoint sends events only for changes as recent as this

@@ -10,10 +10,6 @@ from supervisor import rpcinterface, web
 from supervisor.medusa.asyncore_25 import ExitNow
 
 from swarmd.ctl.supervisord import log_files
-from swarmd.ctl.supervisord.endpoint import limits
-from swarmd.ctl.supervisord.endpoint.cluster import Cluster
-from swarmd.ctl.supervisord.endpoint.daemon import Daemon
-from swarmd.ctl.supervisord.endpoint.interface import Interface
 from swarmd.ctl.supervisord.settings import (
     PASSWORD_VARIABLE,
     SERVICE,
@@ -22,6 +18,10 @@ from swarmd.ctl.supervisord.settings import (
 )
 from swarmd.ctl.supervisord.source import Options
 from swarmd.node.notify import notify
+from swarmd.supervisor_endpoint import limits
+from swarmd.supervisor_endpoint.cluster import Cluster
+from swarmd.supervisor_endpoint.daemon import Daemon
+from swarmd.supervisor_endpoint.interface import Interface
 from swarmd.system import trusted_paths
 from swarmd.system.endpoint_variables import ENDPOINT_VARIABLE
 

@@ -21,13 +21,13 @@ from swarmd.api.lifecycle import stopping
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.supervisord import log_files, operations, programs
 from swarmd.ctl.supervisord.checks import Checks
-from swarmd.ctl.supervisord.endpoint import callers, limits
-from swarmd.ctl.supervisord.endpoint.cluster import Cluster
-from swarmd.ctl.supervisord.endpoint.groups import Group, Groups
-from swarmd.ctl.supervisord.endpoint.process import Process
 from swarmd.ctl.supervisord.settings import EndpointSettings, find_user
 from swarmd.ctl.supervisord.source import Source
 from swarmd.errors import SwarmError
+from swarmd.supervisor_endpoint import callers, limits
+from swarmd.supervisor_endpoint.cluster import Cluster
+from swarmd.supervisor_endpoint.groups import Group, Groups
+from swarmd.supervisor_endpoint.process import Process
 
 _ADD_SECONDS: Final = 10.0
 _REREAD_SECONDS: Final = 30.0

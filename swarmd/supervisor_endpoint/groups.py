@@ -15,8 +15,8 @@ from swarmd.api.lifecycle import stopping
 from swarmd.api.replicas import slots
 from swarmd.api.replicas.state import Replica
 from swarmd.ctl.supervisord import programs
-from swarmd.ctl.supervisord.endpoint.cluster import Cluster
-from swarmd.ctl.supervisord.endpoint.process import Process
+from swarmd.supervisor_endpoint.cluster import Cluster
+from swarmd.supervisor_endpoint.process import Process
 
 
 class Group(ProcessGroup):  # type: ignore[misc]

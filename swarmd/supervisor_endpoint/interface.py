@@ -16,10 +16,10 @@ from supervisor.xmlrpc import Faults, RPCError
 
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.ctl.supervisord import operations
-from swarmd.ctl.supervisord.endpoint import limits
-from swarmd.ctl.supervisord.endpoint.daemon import Change
-from swarmd.ctl.supervisord.endpoint.process import Process
 from swarmd.errors import SwarmError
+from swarmd.supervisor_endpoint import limits
+from swarmd.supervisor_endpoint.daemon import Change
+from swarmd.supervisor_endpoint.process import Process
 
 Method = Callable[..., Any]
 

@@ -26,13 +26,13 @@ from swarmd.concurrency import first_of, time_limit
 from swarmd.ctl.client.connection import Control, connect
 from swarmd.ctl.client.resolve import list_stack_objects, list_tasks
 from swarmd.ctl.settings import Settings
-from swarmd.ctl.supervisord.endpoint.states import changed_at
 from swarmd.ctl.supervisord.settings import EndpointSettings
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.state.mirror import read_report
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_file import read_tasks
+from swarmd.supervisor_endpoint.states import changed_at
 
 T = TypeVar("T")
 Call = Callable[[Control], Awaitable[T]]

@@ -3,7 +3,7 @@
 import pytest
 from supervisor.states import ProcessStates
 
-from swarmd.ctl.supervisord.endpoint.states import steps
+from swarmd.supervisor_endpoint.states import steps
 
 
 @pytest.mark.parametrize(
