@@ -12,8 +12,8 @@ from click.core import ParameterSource
 
 from swarmd import locations
 from swarmd.cli.node_report import NodeReport
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl import daily, settings
-from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.state.state_dir import StateDir
 
 Command = Callable[..., Any]

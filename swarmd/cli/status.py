@@ -12,7 +12,7 @@ from swarmd import __version__
 from swarmd.cli import node_state
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION, local_socket_of, remote_hosts
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.daily.client import Manager, connect, reporting_errors
 from swarmd.ctl.daily.status import Answer, Screen, ask, status_options
 from swarmd.ctl.settings import current_settings

@@ -15,8 +15,8 @@ from swarmd.api.display.words import counted
 from swarmd.api.protos.artifacts_pb2 import ReadUploadRequest, UploadStatus
 from swarmd.api.protos.backup_pb2 import BackupInfo, BackupPart, TakeBackupRequest, UploadChunk
 from swarmd.api.releases import upload_copies
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.concurrency import time_limit
-from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.output.table import printable
 from swarmd.errors import UnavailableError, UnimplementedError

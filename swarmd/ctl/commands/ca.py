@@ -8,7 +8,7 @@ import click
 
 from swarmd import api
 from swarmd.api.enums import enum_name
-from swarmd.ctl.click_extensions import AliasedGroup
+from swarmd.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
 from swarmd.ctl.commands.cluster import parse_external_ca, read_pem

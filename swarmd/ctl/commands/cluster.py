@@ -12,7 +12,7 @@ from swarmd.api.enums import enum_name
 from swarmd.api.protos.settings_pb2 import GetSettingsRequest, UpdateSettingsRequest
 from swarmd.api.settings import cluster_settings, kinds
 from swarmd.api.settings.cluster_settings import DEFINITIONS
-from swarmd.ctl.click_extensions import AliasedGroup
+from swarmd.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.client.condition import cluster_details, get_condition
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve

@@ -10,8 +10,8 @@ from typing import Final
 import click
 
 from swarmd import locations
+from swarmd.command_line.click_extensions import AliasedGroup
 from swarmd.config import ENGINE_API_SOCKET
-from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import with_settings
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.remote import contexts

@@ -5,7 +5,7 @@ import os
 import click
 
 from swarmd.api.protos.exec_pb2 import ExecRequest
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.exec_targets import find_task, invoking_user
 from swarmd.ctl.client.resolve import display_name

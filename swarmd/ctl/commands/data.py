@@ -17,7 +17,7 @@ from swarmd.api.protos.data_pb2 import (
     RemoveDataRequest,
 )
 from swarmd.api.runtime import replica_data
-from swarmd.ctl.click_extensions import AliasedGroup
+from swarmd.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.older_releases import call_or_explain
 from swarmd.ctl.client.reconnection import wait_for_manager

@@ -6,7 +6,7 @@ import click
 
 from swarmd.api.protos.deployments_pb2 import CancelDeploymentRequest
 from swarmd.api.releases import deployments
-from swarmd.ctl.click_extensions import AliasedGroup
+from swarmd.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.deployments import list_deployments, resolve_deployment
 from swarmd.ctl.output import deployments as output

@@ -9,7 +9,7 @@ import click
 from swarmd.api.display.domains import awaits_retry, display_issuer
 from swarmd.api.networking import domain_names
 from swarmd.api.protos.proxy_pb2 import DomainStatus, RenewDomainRequest
-from swarmd.ctl.click_extensions import AliasedGroup
+from swarmd.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.domains import list_domains, wait_for_domains
 from swarmd.ctl.client.older_releases import call_or_explain

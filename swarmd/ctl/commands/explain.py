@@ -22,7 +22,7 @@ from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.protos.stats_pb2 import StatsRequest
 from swarmd.api.replicas import failures
 from swarmd.api.tasks import display_state
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client import programs
 from swarmd.ctl.client.breakers import list_breakers
 from swarmd.ctl.client.condition import get_condition, usage_section

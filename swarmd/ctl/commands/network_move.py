@@ -6,7 +6,7 @@ import click
 
 from swarmd.api import labels, networks
 from swarmd.api.protos.maintenance_pb2 import TransferRequest
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, list_labelled, resolve
 from swarmd.ctl.completion import complete_names

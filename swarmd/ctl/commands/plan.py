@@ -8,7 +8,7 @@ from typing import Any, Final
 import click
 
 from swarmd.api.protos.maintenance_pb2 import PlanRequest, PlanResponse
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client import maintenance
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, list_all, resolve

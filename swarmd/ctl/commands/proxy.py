@@ -10,7 +10,7 @@ import click
 from swarmd.api.networking import domain_names, proxy_settings
 from swarmd.api.protos.proxy_pb2 import GetProxyRequest, GetProxyResponse, ProxySettings
 from swarmd.api.settings.node_reports import wait_for_reports
-from swarmd.ctl.click_extensions import AliasedGroup
+from swarmd.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.domains import UNSUPPORTED, list_domains
 from swarmd.ctl.client.older_releases import call_or_explain

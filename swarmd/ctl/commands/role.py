@@ -18,7 +18,7 @@ from swarmd.api.protos.access_pb2 import (
 )
 from swarmd.api.settings import kinds
 from swarmd.api.sizes import read_size
-from swarmd.ctl.click_extensions import AliasedGroup, SwarmCommand
+from swarmd.command_line.click_extensions import AliasedGroup, SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.older_releases import call_or_explain
 from swarmd.ctl.client.resolve import list_all

@@ -8,7 +8,7 @@ import click
 
 from swarmd import api
 from swarmd.api.releases.payloads import SIZE_LIMITS, size_error
-from swarmd.ctl.click_extensions import AliasedGroup, LazyCommand
+from swarmd.command_line.click_extensions import AliasedGroup, LazyCommand
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve

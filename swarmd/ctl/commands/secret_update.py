@@ -7,7 +7,7 @@ import click
 
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.releases.payload_versions import base_name
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.commands.secret import read_data

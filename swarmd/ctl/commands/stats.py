@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.api import tasks as task_helpers
 from swarmd.api.nodes import is_down, is_foreign
 from swarmd.api.protos.stats_pb2 import StatsRequest, TaskStats
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks, resolve
 from swarmd.ctl.output import states

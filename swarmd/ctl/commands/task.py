@@ -9,7 +9,7 @@ import click
 from swarmd import api
 from swarmd.api import tasks as api_tasks
 from swarmd.api.enums import enum_name
-from swarmd.ctl.click_extensions import AliasedGroup, SwarmCommand
+from swarmd.command_line.click_extensions import AliasedGroup, SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve
 from swarmd.ctl.completion import complete_names, name_arguments

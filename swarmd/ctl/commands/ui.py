@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 import click
 
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import with_settings
 from swarmd.ctl.commands.context import engine_api_socket
 from swarmd.ctl.output.table import printable_text

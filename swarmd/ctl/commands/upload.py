@@ -6,7 +6,7 @@ import click
 
 from swarmd.api.protos.artifacts_pb2 import UploadStatus
 from swarmd.api.releases import upload_copies
-from swarmd.ctl.click_extensions import AliasedGroup
+from swarmd.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import format_size, quiet_option

@@ -7,7 +7,7 @@ import click
 
 from swarmd import api
 from swarmd.api import volumes
-from swarmd.ctl.click_extensions import AliasedGroup
+from swarmd.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, list_all, resolve
 from swarmd.ctl.client.secret_versions import resolve_version

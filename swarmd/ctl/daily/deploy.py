@@ -10,7 +10,7 @@ import click
 
 from swarmd.api.labels import STACK
 from swarmd.api.protos.revisions_pb2 import ListStackRevisionsRequest
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import list_labelled

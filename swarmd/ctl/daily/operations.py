@@ -8,8 +8,8 @@ from typing import Any, Final, NoReturn
 
 import click
 
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
-from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.daily import words
 from swarmd.ctl.daily.client import Fields, Manager, connect, names_argument, reporting_errors
 from swarmd.ctl.output.render import echo_wrapped

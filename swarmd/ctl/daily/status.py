@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import click
 
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.daily import screens, words
 from swarmd.ctl.daily.client import Fields, Manager, connect, names_argument, reporting_errors
 from swarmd.ctl.output.render import echo_wrapped

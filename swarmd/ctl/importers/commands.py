@@ -13,8 +13,8 @@ import click
 import grpc
 
 from swarmd.api.jobs import calendars
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.concurrency import time_limit
-from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import connect, with_settings
 from swarmd.ctl.client.resolve import SELF, resolve
 from swarmd.ctl.completion import complete_files

@@ -10,8 +10,8 @@ from swarmd.api import nodes
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.condition_pb2 import NodeCondition
 from swarmd.api.scheduling import node_problems
+from swarmd.command_line.click_extensions import AliasedGroup, LazyCommand
 from swarmd.command_line.timeouts import Timeout
-from swarmd.ctl.click_extensions import AliasedGroup, LazyCommand
 from swarmd.ctl.client.condition import (
     certificate_expiry,
     format_lag,

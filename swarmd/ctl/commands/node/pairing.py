@@ -6,7 +6,7 @@ from swarmd import api
 from swarmd.api import nodes, tasks
 from swarmd.api.protos.maintenance_pb2 import PairNodesRequest, TransferRequest
 from swarmd.api.scheduling import pairs
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client import maintenance
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks, resolve

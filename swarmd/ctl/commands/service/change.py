@@ -19,7 +19,7 @@ from swarmd.api.runtime import images, replica_data
 from swarmd.api.scheduling.placement_keys import find_mistakes
 from swarmd.api.settings import cluster_warnings, option_support, service_warnings
 from swarmd.api.settings.node_reports import wait_for_reports
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.artifacts import resolve_artifact_flags
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.domains import check_domains

@@ -9,7 +9,7 @@ from swarmd.api import services
 from swarmd.api.enums import enum_name
 from swarmd.api.jobs import runs
 from swarmd.api.times import seconds
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_tasks, resolve
 from swarmd.ctl.commands.service.listing import get_task_counts

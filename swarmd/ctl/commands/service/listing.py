@@ -7,7 +7,7 @@ import click
 
 from swarmd import api
 from swarmd.api.display.next_run import format_next_run
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, list_tasks, resolve
 from swarmd.ctl.completion import name_arguments

@@ -4,7 +4,7 @@ from typing import Any
 
 import click
 
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.logs.streaming import (

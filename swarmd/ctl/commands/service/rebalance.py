@@ -3,8 +3,8 @@
 import click
 
 from swarmd.api.protos.maintenance_pb2 import RebalanceRequest, RebalanceResponse
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
-from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client import maintenance
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, resolve

@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.api.display.words import counted
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.releases import revisions
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import resolve

@@ -8,8 +8,8 @@ from swarmd import api
 from swarmd.api import services
 from swarmd.api.jobs import runs, schedules
 from swarmd.api.jobs.schedules import Overlap, Schedule
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.concurrency import time_limit
-from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.replicas import require_started
 from swarmd.ctl.client.resolve import resolve

@@ -12,7 +12,7 @@ from swarmd.api.lifecycle import reloads
 from swarmd.api.protos.signals_pb2 import SignalReply, SignalRequest
 from swarmd.api.runtime import signals
 from swarmd.api.settings import options
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client import replicas
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all

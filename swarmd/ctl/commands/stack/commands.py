@@ -6,7 +6,7 @@ from typing import Any, Final
 import click
 
 from swarmd.api.labels import STACK
-from swarmd.ctl.click_extensions import AliasedGroup, LazyCommand
+from swarmd.command_line.click_extensions import AliasedGroup, LazyCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_labelled, list_stack_objects, list_tasks
 from swarmd.ctl.commands.service.listing import FILTERS, show_services

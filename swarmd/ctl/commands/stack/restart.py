@@ -6,7 +6,7 @@ import click
 
 from swarmd.api import labels, services
 from swarmd.api.lifecycle import dependencies, stopping
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_labelled
 from swarmd.ctl.commands.service.flags.definitions import wait_options

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 import click
 
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
-from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_stack_objects
 from swarmd.ctl.rollout.following import run_deployment

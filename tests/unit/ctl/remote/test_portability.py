@@ -43,7 +43,8 @@ def test_every_module_and_deferred_import_loads():
     """A supervisord.conf is deployed on its server, so only its detection has to be portable."""
     paths = [
         path
-        for path in sorted((ROOT / "swarmd/ctl").rglob("*.py"))
+        for package in ("swarmd/ctl", "swarmd/command_line")
+        for path in sorted((ROOT / package).rglob("*.py"))
         if not path.is_relative_to(ROOT / "swarmd/ctl/supervisord")
     ]
     modules = {".".join(path.relative_to(ROOT).with_suffix("").parts) for path in paths}

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
+from swarmd.command_line import ignored_flags
 from swarmd.command_line.masked_group import MaskedGroup
-from swarmd.ctl import ignored_flags
 from swarmd.system.stdio import guard_stdio
 
 if TYPE_CHECKING:
