@@ -13,8 +13,8 @@ from swarmd.cli import node_state
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION, local_socket_of, remote_hosts
 from swarmd.command_line.click_extensions import SwarmCommand
-from swarmd.ctl.daily.client import Manager, connect, reporting_errors
 from swarmd.ctl.daily.status import Answer, Screen, ask, status_options
+from swarmd.ctl.json_client import Manager, connect, reporting_errors
 from swarmd.ctl.settings import current_settings
 from swarmd.errors import SwarmError, UnavailableError, UnimplementedError
 from swarmd.state.state_dir import StateDir

@@ -12,7 +12,7 @@ from swarmd.cli.options import is_explicit, node_options
 from swarmd.cli.time_limits import timeout_option
 from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.daily import operations
-from swarmd.ctl.daily.client import names_argument
+from swarmd.ctl.json_client import names_argument
 
 
 class _StartCommand(operations.StartCommand):

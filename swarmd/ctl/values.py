@@ -8,6 +8,7 @@ from typing import Any, Final
 import click
 from google.protobuf.duration_pb2 import Duration
 
+from swarmd import api
 from swarmd.api import sizes, times
 
 _PAIR: Final = re.compile(r"\s*[^\s=]+=")
@@ -141,3 +142,31 @@ def parse_nano_cpus(text: str, flag: str) -> int:
     if abs(nano) > _MAX_NANO_CPUS:
         raise click.BadParameter(f"CPU count {text!r} is out of range", param_hint=flag)
     return int(nano)
+
+
+def parse_tmpfs(text: str) -> api.Mount:
+    """Parse `target[:size=64m,mode=1777,ro,noexec]`, or raise BadParameter."""
+    target, _, options = text.partition(":")
+    if not target.startswith("/"):
+        raise click.BadParameter(
+            f"{text!r} does not start with an absolute path", param_hint="--tmpfs"
+        )
+    mount = api.Mount(type=api.Mount.Type.TMPFS, target=target)
+    others = {}
+    for option in filter(None, options.split(",")):
+        name, _, value = option.partition("=")
+        if name == "size":
+            mount.tmpfs_options.size_bytes = parse_bytes(value, "--tmpfs")
+        elif name == "mode" and re.fullmatch("[0-7]{1,4}", value):
+            mount.tmpfs_options.mode = int(value, 8)
+        elif option in ("ro", "rw"):
+            mount.readonly = option == "ro"
+        elif option in ("exec", "noexec"):
+            others["exec"] = option
+        elif re.fullmatch("(uid|gid|nr_inodes)=[0-9]+", option):
+            others[name] = option
+        elif option not in ("nosuid", "nodev"):  # These always apply.
+            raise click.BadParameter(f"{option!r} is not a tmpfs option", param_hint="--tmpfs")
+    if others:
+        mount.tmpfs_options.options = ",".join(others.values())
+    return mount

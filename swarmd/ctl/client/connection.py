@@ -13,7 +13,7 @@ from typing import Any, Final, cast
 
 import click
 
-from swarmd.ctl.daily.client import reporting_errors
+from swarmd.ctl.json_client import reporting_errors
 from swarmd.ctl.output.table import printable_text
 from swarmd.ctl.settings import Settings, current_settings
 from swarmd.errors import NotFoundError, SwarmError

@@ -8,11 +8,11 @@ import click
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.runtime import exec_requests
 from swarmd.command_line.click_extensions import SwarmCommand
+from swarmd.ctl import json_client
 from swarmd.ctl.client import programs
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.exec_targets import find_task, invoking_user, one_off_task
 from swarmd.ctl.completion import complete_names
-from swarmd.ctl.daily import client
 
 
 @click.command(
@@ -46,7 +46,7 @@ from swarmd.ctl.daily import client
     shell_complete=complete_names("node"),
     help="Node for the temporary task of --one-off",
 )
-@click.argument("target", metavar="NAME", shell_complete=client.complete_names)
+@click.argument("target", metavar="NAME", shell_complete=json_client.complete_names)
 @click.argument("command", metavar="COMMAND [ARG]...", nargs=-1, required=True)
 @with_control
 async def exec_command(

@@ -28,7 +28,7 @@ from swarmd.ctl.client.breakers import list_breakers
 from swarmd.ctl.client.condition import get_condition, usage_section
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve
-from swarmd.ctl.daily.client import complete_names
+from swarmd.ctl.json_client import complete_names
 from swarmd.ctl.output import events, explanations, states
 from swarmd.ctl.output.render import show_details, show_table, to_dict
 from swarmd.ctl.output.table import printable

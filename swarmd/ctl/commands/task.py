@@ -13,7 +13,6 @@ from swarmd.command_line.click_extensions import AliasedGroup, SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve
 from swarmd.ctl.completion import complete_names, name_arguments
-from swarmd.ctl.daily.words import brief_error
 from swarmd.ctl.logs.streaming import logs_options, show_logs
 from swarmd.ctl.output.filtering import apply_filters, filter_option
 from swarmd.ctl.output.formats import (
@@ -31,6 +30,7 @@ from swarmd.ctl.output.render import (
     show_details,
 )
 from swarmd.ctl.output.task_table import FILTERS, NamedTask, ps_options, show_ps
+from swarmd.ctl.output.words import brief_error
 
 _State = api.TaskState
 _MAX_ERROR_LENGTH = 60

@@ -7,10 +7,10 @@ from typing import Any, Final
 import click
 
 from swarmd import api
-from swarmd.ctl.commands.service.flags.mounts import parse_tmpfs
 from swarmd.ctl.compose.errors import ComposeError, KeyPath
 from swarmd.ctl.compose.objects import Section, full_name, stack_labels
 from swarmd.ctl.compose.project import LoadContext
+from swarmd.ctl.values import parse_tmpfs
 
 _Type: Final = api.Mount.Type
 _Propagation: Final = api.Mount.BindOptions.Propagation

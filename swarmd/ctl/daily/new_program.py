@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from swarmd.ctl.daily import words
-from swarmd.ctl.daily.client import Fields
+from swarmd.ctl.json_client import Fields
+from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.errors import InvalidArgumentError
 from swarmd.launcher import swarmd_command

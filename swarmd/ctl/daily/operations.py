@@ -10,8 +10,8 @@ import click
 
 from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
-from swarmd.ctl.daily import words
-from swarmd.ctl.daily.client import Fields, Manager, connect, names_argument, reporting_errors
+from swarmd.ctl.json_client import Fields, Manager, connect, names_argument, reporting_errors
+from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.ctl.settings import current_settings
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError, UnknownNameError

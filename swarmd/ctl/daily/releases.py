@@ -11,8 +11,8 @@ from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.programs import read_names
 from swarmd.ctl.commands.service.releases import roll_back_service
 from swarmd.ctl.commands.stack.releases import roll_back_stack
-from swarmd.ctl.daily import words
-from swarmd.ctl.daily.client import complete_names, names_argument
+from swarmd.ctl.json_client import complete_names, names_argument
+from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.stacks.removal import list_stack, remove_objects

@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from swarmd.ctl.daily import words
-from swarmd.ctl.daily.client import Fields
+from swarmd.ctl.json_client import Fields
+from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_lines, table_lines, wrap_text
 from swarmd.ctl.output.table import Colored
 

@@ -9,8 +9,9 @@ from typing import Any, Final
 import click
 
 from swarmd.command_line.click_extensions import SwarmCommand
-from swarmd.ctl.daily import screens, words
-from swarmd.ctl.daily.client import Fields, Manager, connect, names_argument, reporting_errors
+from swarmd.ctl.daily import screens
+from swarmd.ctl.json_client import Fields, Manager, connect, names_argument, reporting_errors
+from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.ctl.settings import current_settings
 from swarmd.errors import ExitStatus

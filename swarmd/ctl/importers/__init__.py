@@ -1,6 +1,5 @@
 """Convert supervisord, systemd and cron configuration to a Compose file.
 
-    commands.py          swarmctl stack from-supervisor, from-systemd and from-crontab
     sources.py           decoding of input files; locations and errors
     directives.py        tracks which directives were converted and reports all others
     owners.py            the user that a program runs as if its file names none

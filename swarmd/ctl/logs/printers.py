@@ -14,7 +14,7 @@ from swarmd.api import labels, times
 from swarmd.api.runtime import task_logs
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache, display_name
-from swarmd.ctl.daily import words
+from swarmd.ctl.output import words
 from swarmd.ctl.output.render import is_terminal, use_color
 from swarmd.ctl.output.table import printable
 

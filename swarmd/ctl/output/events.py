@@ -12,9 +12,8 @@ from swarmd.api.display import journal
 from swarmd.api.protos.journal_pb2 import ListJournalRequest, ListJournalResponse
 from swarmd.api.protos.programs_pb2 import ListEventsRequest
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.daily import words
 from swarmd.ctl.logs.times import parse_time
-from swarmd.ctl.output import explanations
+from swarmd.ctl.output import explanations, words
 from swarmd.ctl.output.render import show_table
 from swarmd.rpc.lists import if_supported
 

@@ -20,8 +20,7 @@ from swarmd.api.protos.stats_pb2 import TaskStats
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.engines import EngineKind
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.ctl.daily import words
-from swarmd.ctl.output import states
+from swarmd.ctl.output import states, words
 from swarmd.ctl.output.render import (
     color_state,
     format_age,

@@ -11,7 +11,6 @@ from swarmd.api import tasks as api_tasks
 from swarmd.api.display.words import counted
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache
-from swarmd.ctl.daily.words import brief_error
 from swarmd.ctl.output import states
 from swarmd.ctl.output.filtering import (
     Predicate,
@@ -29,6 +28,7 @@ from swarmd.ctl.output.render import (
     quiet_option,
 )
 from swarmd.ctl.output.rows import format_task_ports, natural_sort_key, short_image
+from swarmd.ctl.output.words import brief_error
 
 _TITLES: Final = {
     "ID": "ID",

@@ -90,7 +90,7 @@ def test_deployer_cannot_change_the_endpoint(site):
     spec = {"annotations": {"name": "supervisor_endpoint", "labels": {STACK: "supervisor"}}}
     request = {"id": "a" * 25, "action": "START", "service_ids": [task.service_id], "spec": spec}
     call = f"Manager('{site.node.socket}').call('Deployments/StartOperation', **{request})"
-    result = user.run(sys.executable, "-c", f"from swarmd.ctl.daily.client import Manager; {call}")
+    result = user.run(sys.executable, "-c", f"from swarmd.ctl.json_client import Manager; {call}")
     assert "admin role" in result.stderr
     assert site.call("getPID") == pid
 

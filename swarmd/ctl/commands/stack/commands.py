@@ -50,19 +50,19 @@ _LAZY_COMMANDS: Final = {
     "start": LazyCommand(_STOPPING, "Start the stopped services of a stack"),
     "restart": LazyCommand("swarmd.ctl.commands.stack.restart", "Restart the services of a stack"),
     "from-supervisor": LazyCommand(
-        "swarmd.ctl.importers.commands",
+        "swarmd.ctl.commands.stack.converters",
         "Convert a supervisord.conf to a Compose file",
         "Migration",
         "from_supervisor",
     ),
     "from-systemd": LazyCommand(
-        "swarmd.ctl.importers.commands",
+        "swarmd.ctl.commands.stack.converters",
         "Convert systemd services and timers to a Compose file",
         "Migration",
         "from_systemd",
     ),
     "from-crontab": LazyCommand(
-        "swarmd.ctl.importers.commands",
+        "swarmd.ctl.commands.stack.converters",
         "Convert a crontab to scheduled jobs in a Compose file",
         "Migration",
         "from_crontab",

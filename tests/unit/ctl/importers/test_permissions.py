@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmd.ctl.importers import commands  # noqa: F401  nobody may be unable to import it
+from swarmd.ctl.commands.stack import converters  # noqa: F401  nobody may be unable to import it
 from tests.support.conversion import Workspace
 
 UNIT = "[Service]\nExecStart=/bin/true\n"

@@ -9,7 +9,7 @@ import click
 
 from swarmd import api
 from swarmd.api.enums import enum_name
-from swarmd.ctl.values import Strings, flatten, parse_bytes
+from swarmd.ctl.values import Strings, flatten, parse_bytes, parse_tmpfs
 
 _Type: Final = api.Mount.Type
 _OCTAL: Final = 8
@@ -170,31 +170,3 @@ def _parse_volume(text: str) -> api.Mount:
     if ":" in text or not text:
         raise click.BadParameter(f"{text!r} is not a target path", param_hint="--volume")
     return api.Mount(type=_Type.VOLUME, target=text)
-
-
-def parse_tmpfs(text: str) -> api.Mount:
-    """Parse `target[:size=64m,mode=1777,ro,noexec]`, or raise BadParameter."""
-    target, _, options = text.partition(":")
-    if not target.startswith("/"):
-        raise click.BadParameter(
-            f"{text!r} does not start with an absolute path", param_hint="--tmpfs"
-        )
-    mount = api.Mount(type=_Type.TMPFS, target=target)
-    others = {}
-    for option in filter(None, options.split(",")):
-        name, _, value = option.partition("=")
-        if name == "size":
-            mount.tmpfs_options.size_bytes = parse_bytes(value, "--tmpfs")
-        elif name == "mode" and re.fullmatch("[0-7]{1,4}", value):
-            mount.tmpfs_options.mode = int(value, _OCTAL)
-        elif option in ("ro", "rw"):
-            mount.readonly = option == "ro"
-        elif option in ("exec", "noexec"):
-            others["exec"] = option
-        elif re.fullmatch("(uid|gid|nr_inodes)=[0-9]+", option):
-            others[name] = option
-        elif option not in ("nosuid", "nodev"):  # These always apply.
-            raise click.BadParameter(f"{option!r} is not a tmpfs option", param_hint="--tmpfs")
-    if others:
-        mount.tmpfs_options.options = ",".join(others.values())
-    return mount
