@@ -13,7 +13,6 @@ from swarmd.api.protos.settings_pb2 import GetSettingsRequest, UpdateSettingsReq
 from swarmd.api.settings import cluster_settings, kinds
 from swarmd.api.settings.cluster_settings import DEFINITIONS
 from swarmd.command_line.click_extensions import AliasedGroup
-from swarmd.ctl.client.condition import cluster_details, get_condition
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
 from swarmd.ctl.output.formats import (
@@ -24,6 +23,7 @@ from swarmd.ctl.output.formats import (
 )
 from swarmd.ctl.output.render import quiet_option, show_details
 from swarmd.ctl.values import PairStrings, flatten, parse_duration, parse_options, parse_pairs
+from swarmd.ctl.views.condition import cluster_details, get_condition
 from swarmd.errors import FailedPreconditionError, PermissionDeniedError, UnimplementedError
 from swarmd.rpc.lists import get_status_name
 from swarmd.rpc.sockets import is_loopback, split_host_port

@@ -9,9 +9,9 @@ from swarmd.api.releases import deployments
 from swarmd.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.deployments import list_deployments, resolve_deployment
-from swarmd.ctl.output import deployments as output
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import format_age, quiet_option, show_details, to_json
+from swarmd.ctl.rollout import reporting as output
 from swarmd.ctl.rollout.following import follow
 from swarmd.ctl.rollout.options import FORMAT_OPTION, QUIET_OPTION, Options
 

@@ -25,14 +25,14 @@ from swarmd.api.tasks import display_state
 from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client import programs
 from swarmd.ctl.client.breakers import list_breakers
-from swarmd.ctl.client.condition import get_condition, usage_section
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve
 from swarmd.ctl.json_client import complete_names
-from swarmd.ctl.output import events, explanations, states
 from swarmd.ctl.output.render import show_details, show_table, to_dict
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.advice import check_listen_addresses, describe_failures
+from swarmd.ctl.views import events, explanations, states
+from swarmd.ctl.views.condition import get_condition, usage_section
 from swarmd.errors import InvalidArgumentError, NotFoundError, UnimplementedError
 
 _KINDS: Final = ("service", "node", "task")

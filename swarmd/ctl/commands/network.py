@@ -24,8 +24,8 @@ from swarmd.ctl.output.formats import (
     show_objects,
 )
 from swarmd.ctl.output.render import quiet_option, show_details
-from swarmd.ctl.output.rows import NETWORK_TITLES, name_sort_key, network_fields
 from swarmd.ctl.values import PairStrings, Strings, flatten, parse_options, parse_pairs
+from swarmd.ctl.views.rows import NETWORK_TITLES, name_sort_key, network_fields
 
 _FILTERS = {
     **COMMON_FILTERS,

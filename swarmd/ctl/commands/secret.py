@@ -21,13 +21,13 @@ from swarmd.ctl.output.formats import (
     show_objects,
 )
 from swarmd.ctl.output.render import format_age, quiet_option, show_details
-from swarmd.ctl.output.rows import (
+from swarmd.ctl.values import PairStrings, flatten, parse_options
+from swarmd.ctl.views.rows import (
     SECRET_DEFAULT_COLUMNS,
     SECRET_TITLES,
     name_sort_key,
     secret_fields,
 )
-from swarmd.ctl.values import PairStrings, flatten, parse_options
 
 
 def _build_group(kind: str) -> click.Group:  # noqa: C901 - defines four commands

@@ -12,11 +12,11 @@ from swarmd.api.protos.stats_pb2 import StatsRequest, TaskStats
 from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks, resolve
-from swarmd.ctl.output import states
-from swarmd.ctl.output.explanations import oom_lines
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import format_duration, format_size, is_terminal
 from swarmd.ctl.output.table import printable_text
+from swarmd.ctl.views import states
+from swarmd.ctl.views.explanations import oom_lines
 from swarmd.errors import NotFoundError
 
 _COLUMNS: Final = {

@@ -28,8 +28,8 @@ from swarmd.ctl.output.formats import (
     show_objects,
 )
 from swarmd.ctl.output.render import quiet_option, show_details
-from swarmd.ctl.output.rows import name_sort_key
 from swarmd.ctl.values import parse_options, parse_pairs
+from swarmd.ctl.views.rows import name_sort_key
 from swarmd.rpc.updates import update_object
 
 _FILTERS: Final[Mapping[str, Predicate]] = {

@@ -22,10 +22,10 @@ from swarmd.api.scheduling.placement_keys import unmet
 from swarmd.concurrency import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache, list_all, list_tasks
-from swarmd.ctl.output.explanations import problem_lines
 from swarmd.ctl.output.render import format_age
-from swarmd.ctl.output.states import get_state
 from swarmd.ctl.output.table import printable
+from swarmd.ctl.views.explanations import problem_lines
+from swarmd.ctl.views.states import get_state
 
 _MAX_LOG_LINES: Final = 5
 _OPTIONAL_SECONDS: Final = 3.0  # logs and node problems must not delay the result for long

@@ -19,8 +19,8 @@ from swarmd.api.releases import deployments
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.deployments import Starter, UnsupportedError, call
 from swarmd.ctl.client.resolve import list_named
-from swarmd.ctl.output import deployments as output
 from swarmd.ctl.output.table import printable
+from swarmd.ctl.rollout import reporting as output
 from swarmd.ctl.rollout.advice import fetch_log_tail
 from swarmd.ctl.rollout.advisor import Advisor, warn_of_node_problems
 from swarmd.ctl.rollout.options import Options

@@ -17,8 +17,8 @@ from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import display_name, list_all, list_stack_objects, list_tasks
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.history import format_differences
-from swarmd.ctl.output.rows import natural_sort_key
 from swarmd.ctl.stacks import deploy
+from swarmd.ctl.views.rows import natural_sort_key
 
 _NEW: Final = "(new) "  # with a name, it stands for an ID that does not exist yet
 

@@ -12,7 +12,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.scheduling import node_problems
-from swarmd.ctl.output.rows import node_fields
+from swarmd.ctl.views.rows import node_fields
 from swarmd.errors import CannotBootError
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive

@@ -2,7 +2,7 @@
 
 from swarmd import api
 from swarmd.api.enums import enum_name
-from swarmd.ctl.output.rows import format_task_ports
+from swarmd.ctl.views.rows import format_task_ports
 
 
 def test_unknown_value_is_shown_as_a_number():

@@ -1,7 +1,7 @@
 """Listings show the address that a port is published on."""
 
 from swarmd import api
-from swarmd.ctl.output.rows import format_task_ports
+from swarmd.ctl.views.rows import format_task_ports
 
 
 def test_port_shows_its_bind_address():

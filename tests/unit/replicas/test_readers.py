@@ -13,7 +13,7 @@ from swarmd.api.protos.explain_pb2 import ExplainServiceResponse
 from swarmd.api.protos.states_pb2 import ListStatesRequest
 from swarmd.api.replicas import messages, sources, state, summary
 from swarmd.ctl.daily import screens
-from swarmd.ctl.output import explanations, states
+from swarmd.ctl.views import explanations, states
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import store_helpers

@@ -12,13 +12,6 @@ from swarmd.api.protos.condition_pb2 import NodeCondition
 from swarmd.api.scheduling import node_problems
 from swarmd.command_line.click_extensions import AliasedGroup, LazyCommand
 from swarmd.command_line.timeouts import Timeout
-from swarmd.ctl.client.condition import (
-    certificate_expiry,
-    format_lag,
-    get_condition,
-    get_usage_fields,
-    usage_section,
-)
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import SELF, list_all, list_tasks, local_node_id, resolve
 from swarmd.ctl.commands.node import messages
@@ -39,15 +32,22 @@ from swarmd.ctl.output.formats import (
     show_objects,
 )
 from swarmd.ctl.output.render import color_state, format_size, quiet_option, show_details
-from swarmd.ctl.output.rows import (
+from swarmd.ctl.values import PairStrings, flatten, parse_options
+from swarmd.ctl.views.condition import (
+    certificate_expiry,
+    format_lag,
+    get_condition,
+    get_usage_fields,
+    usage_section,
+)
+from swarmd.ctl.views.rows import (
     NODE_DEFAULT_COLUMNS,
     NODE_OPTIONAL_COLUMNS,
     NODE_TITLES,
     name_sort_key,
     node_fields,
 )
-from swarmd.ctl.output.task_table import ps_options, show_ps
-from swarmd.ctl.values import PairStrings, flatten, parse_options
+from swarmd.ctl.views.task_table import ps_options, show_ps
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.rpc.updates import update_object

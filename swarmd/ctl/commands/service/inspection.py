@@ -15,10 +15,10 @@ from swarmd.ctl.client.resolve import list_tasks, resolve
 from swarmd.ctl.commands.service.listing import get_task_counts
 from swarmd.ctl.commands.task import show_task_summary
 from swarmd.ctl.completion import name_arguments
-from swarmd.ctl.output import states
 from swarmd.ctl.output.formats import inspect_format_option, show_objects
 from swarmd.ctl.output.render import color_state, format_age, format_size, show_details
-from swarmd.ctl.output.rows import format_replicas, protocol_name
+from swarmd.ctl.views import states
+from swarmd.ctl.views.rows import format_replicas, protocol_name
 from swarmd.docker_json.enums import enum_label
 
 _NANO = 10**9

@@ -11,12 +11,12 @@ from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, list_tasks, resolve
 from swarmd.ctl.completion import name_arguments
-from swarmd.ctl.output import states
 from swarmd.ctl.output.filtering import COMMON_FILTERS, apply_filters, filter_option, one_of
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import quiet_option
-from swarmd.ctl.output.rows import SERVICE_TITLES, name_sort_key, service_fields
-from swarmd.ctl.output.task_table import ps_options, show_ps
+from swarmd.ctl.views import states
+from swarmd.ctl.views.rows import SERVICE_TITLES, name_sort_key, service_fields
+from swarmd.ctl.views.task_table import ps_options, show_ps
 from swarmd.errors import SwarmError
 
 FILTERS = {

@@ -18,9 +18,9 @@ from swarmd.ctl.completion import complete_names
 from swarmd.ctl.output import history as output
 from swarmd.ctl.output.formats import list_format_option
 from swarmd.ctl.output.render import echo_wrapped, format_age
-from swarmd.ctl.output.rows import short_image
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.swarmkit.converge import converge
+from swarmd.ctl.views.rows import short_image
 from swarmd.rpc import rollbacks
 from swarmd.rpc.updates import send_update
 

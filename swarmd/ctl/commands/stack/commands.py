@@ -13,8 +13,8 @@ from swarmd.ctl.commands.service.listing import FILTERS, show_services
 from swarmd.ctl.output.filtering import apply_filters, filter_option
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import quiet_option
-from swarmd.ctl.output.rows import natural_sort_key
-from swarmd.ctl.output.task_table import ps_options, show_ps
+from swarmd.ctl.views.rows import natural_sort_key
+from swarmd.ctl.views.task_table import ps_options, show_ps
 from swarmd.errors import SwarmError
 
 _ALIASES: Final = {"up": "deploy", "down": "remove"}

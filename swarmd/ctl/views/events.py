@@ -13,8 +13,9 @@ from swarmd.api.protos.journal_pb2 import ListJournalRequest, ListJournalRespons
 from swarmd.api.protos.programs_pb2 import ListEventsRequest
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.logs.times import parse_time
-from swarmd.ctl.output import explanations, words
+from swarmd.ctl.output import words
 from swarmd.ctl.output.render import show_table
+from swarmd.ctl.views import explanations
 from swarmd.rpc.lists import if_supported
 
 _DEFAULT_ROWS: Final = 20

@@ -11,7 +11,6 @@ from swarmd.api import tasks as api_tasks
 from swarmd.api.display.words import counted
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache
-from swarmd.ctl.output import states
 from swarmd.ctl.output.filtering import (
     Predicate,
     apply_filters,
@@ -27,8 +26,9 @@ from swarmd.ctl.output.render import (
     is_terminal,
     quiet_option,
 )
-from swarmd.ctl.output.rows import format_task_ports, natural_sort_key, short_image
 from swarmd.ctl.output.words import brief_error
+from swarmd.ctl.views import states
+from swarmd.ctl.views.rows import format_task_ports, natural_sort_key, short_image
 
 _TITLES: Final = {
     "ID": "ID",

@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import conditions
-from swarmd.ctl.output import task_table
+from swarmd.ctl.views import task_table
 from tests.support import builders
 
 

@@ -20,13 +20,14 @@ from swarmd.api.protos.stats_pb2 import TaskStats
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.engines import EngineKind
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.ctl.output import states, words
+from swarmd.ctl.output import words
 from swarmd.ctl.output.render import (
     color_state,
     format_age,
     format_size,
 )
 from swarmd.ctl.output.table import Colored
+from swarmd.ctl.views import states
 from swarmd.system import oom_kills
 
 _State = api.TaskState

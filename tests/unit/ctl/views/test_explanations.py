@@ -4,7 +4,7 @@ from swarmd import api
 from swarmd.api.protos.explain_pb2 import ExplainNodeResponse, ExplainServiceResponse, Placement
 from swarmd.api.protos.journal_pb2 import JournalEntry
 from swarmd.api.protos.states_pb2 import ServiceState
-from swarmd.ctl.output import explanations
+from swarmd.ctl.views import explanations
 from tests.support import builders
 
 State = api.TaskState

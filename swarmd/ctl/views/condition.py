@@ -11,7 +11,7 @@ from swarmd.api import times
 from swarmd.api.protos.condition_pb2 import GetConditionRequest, GetConditionResponse, NodeCondition
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.output.render import format_age, format_size
-from swarmd.ctl.output.rows import USAGE_TITLES
+from swarmd.ctl.views.rows import USAGE_TITLES
 from swarmd.rpc.lists import get_status_name
 
 
