@@ -52,14 +52,12 @@ from workers.manager.orchestrators import (
     move_plan,
     new_task,
     reloads,
-    restart_breaker,
-    restart_governor,
-    restart_policy,
     run_plan,
     start_order,
     update_plan,
     versions,
 )
+from workers.manager.orchestrators.restarts import breaker_rules, governor, restart_policy
 from workers.manager.placement import (
     affinity,
     data_homes,
@@ -246,9 +244,9 @@ def breaker_that_does_not_suspend_tasks(patch):
 
 @caught_by("converged", "alike", seed=23)
 def breaker_that_never_closes(patch):
-    patch.setattr(restart_breaker, "hold_seconds", lambda *_: 1e6)
+    patch.setattr(breaker_rules, "hold_seconds", lambda *_: 1e6)
     # Otherwise the governor treats so long a hold as a clock that was set back.
-    patch.setattr(restart_governor, "max_delay", lambda service: 2e6)
+    patch.setattr(governor, "max_delay", lambda service: 2e6)
 
 
 @caught_by("converged", "tasks", seed=5)

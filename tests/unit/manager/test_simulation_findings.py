@@ -8,7 +8,8 @@ from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders, store_helpers
 from tests.unit.manager.control_plane import ControlPlane, next_release, service
-from workers.manager.orchestrators import dependency_labels, new_task, restarts
+from workers.manager.orchestrators import dependency_labels, new_task
+from workers.manager.orchestrators.restarts import replacements
 
 
 async def test_start_first_update_gives_an_unplaced_pinned_replica_one_task():
@@ -41,5 +42,5 @@ async def test_task_does_not_start_if_a_dependency_is_unmet_at_commit_time():
     task.desired_state = api.TaskState.READY
     async with Store(MemoryBackend(), FakeClock()) as store:
         await store_helpers.add(store, db, web, task)
-        await store.update(partial(restarts.start_unless_held, task_id=task.id, now=0))
+        await store.update(partial(replacements.start_unless_held, task_id=task.id, now=0))
         assert store.view().tasks.get(task.id).desired_state == api.TaskState.READY

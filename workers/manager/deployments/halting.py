@@ -23,7 +23,8 @@ from workers.manager import slots
 from workers.manager.control import restore, service_writes
 from workers.manager.deployments import changes
 from workers.manager.history import migrations, service_history
-from workers.manager.orchestrators import new_task, restarts, versions
+from workers.manager.orchestrators import new_task, versions
+from workers.manager.orchestrators.restarts import replacements
 from workers.manager.placement import outages, unfinished_updates
 from workers.manager.placement.dirty import is_dirty
 from workers.manager.slots import Slot
@@ -155,7 +156,7 @@ class Halt:
         ):
             return  # no previous version can run
         for task in new:
-            restarts.shut_down(tx, task.id)
+            replacements.shut_down(tx, task.id)
         if is_vacant:
             task_id = ids.new_id(self.rng)
             new_task.create(tx, template, task_id, new[0].slot, node_id, after=slot, history=old)
@@ -185,7 +186,7 @@ class Halt:
         yield tx.services.update(held)
         for task in tx.tasks.find(by.service(service.id)):
             # It could start before the orchestrators react. A scheduled run may finish.
-            if not runs.has_schedule(service) and restarts.shut_down(tx, task.id):
+            if not runs.has_schedule(service) and replacements.shut_down(tx, task.id):
                 yield task
 
     def _has_begun(self, service: api.Service) -> bool:

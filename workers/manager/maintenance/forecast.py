@@ -26,11 +26,12 @@ from workers.manager import slots
 from workers.manager.allocator.allocator import Allocator
 from workers.manager.ipam.address_pool import AddressPool
 from workers.manager.maintenance import separations
-from workers.manager.orchestrators import actions, replicated, restarts
+from workers.manager.orchestrators import actions, replicated
 from workers.manager.orchestrators.decision import Action
 from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.moves import begin
-from workers.manager.orchestrators.restarts import shut_down
+from workers.manager.orchestrators.restarts import replacements
+from workers.manager.orchestrators.restarts.replacements import shut_down
 from workers.manager.placement import affinity, local_data
 from workers.manager.scheduler.scheduler import Scheduler
 
@@ -168,7 +169,7 @@ def _evict(tx: WriteTx, task_id: str, now: float, rng: Random) -> None:
     if services.is_per_node(service):
         shut_down(tx, task_id)
         return
-    restarts.start(tx, task_id, now)  # a task is only replaced once it is allowed to start
+    replacements.start(tx, task_id, now)  # a task is only replaced once it is allowed to start
     if not all(map(tasks.is_terminal, actions.observe(tx, task, service).others)):
         shut_down(tx, task_id)
         return

@@ -9,8 +9,9 @@ from swarmd.api.lifecycle.moves import describe_failure, is_draining
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, WriteTx
 from workers.manager import slots
-from workers.manager.orchestrators import drain_order, moves, restarts
+from workers.manager.orchestrators import drain_order, moves
 from workers.manager.orchestrators.decision import Action, Situation, decide
+from workers.manager.orchestrators.restarts import replacements
 from workers.manager.placement import affinity
 
 
@@ -48,11 +49,11 @@ def apply(
     if action is Action.KEEP or (services.is_job(service) and _is_kept(task)):
         _set_error(tx, task, case.wait_message)
     if action is Action.STOP:
-        restarts.shut_down(tx, task_id)
+        replacements.shut_down(tx, task_id)
     elif action is Action.RETIRE:
-        restarts.retire(tx, task)
+        replacements.retire(tx, task)
     elif action is Action.REPLACE:
-        restarts.replace(tx, task, service, now, rng)
+        replacements.replace(tx, task, service, now, rng)
     elif action is Action.RETRY_MOVE and (pair := case.interrupted_move):
         moves.retry(tx, pair, service, now, rng)
     elif action is Action.CANCEL_MOVE and (pair := case.interrupted_move):

@@ -15,8 +15,9 @@ from swarmd.api import services, tasks
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import AnyChange, ReadTx, Select, Updated, WriteTx, by
-from workers.manager.orchestrators import event_filters, exited_slots, last_runs, restarts
+from workers.manager.orchestrators import event_filters, exited_slots, last_runs
 from workers.manager.orchestrators.loop import Change, Loop
+from workers.manager.orchestrators.restarts import replacements
 
 
 class BootRuns(Loop):
@@ -66,7 +67,7 @@ def _plan(tx: ReadTx, service: api.Service, now: float, rng: Random) -> Iterator
         if task.id in waiting and last_runs.is_due(task):
             yield partial(_run_again, task_id=task.id, now=now, rng=rng)
         elif _is_earlier_run(service, task):  # its agent must not run it at boot
-            yield partial(restarts.shut_down, task_id=task.id)
+            yield partial(replacements.shut_down, task_id=task.id)
 
 
 def _is_earlier_run(service: api.Service, task: api.Task) -> bool:

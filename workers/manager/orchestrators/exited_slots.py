@@ -7,7 +7,8 @@ from swarmd.api import services, tasks
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import WriteTx, get_cluster
 from workers.manager import slots
-from workers.manager.orchestrators import last_runs, new_task, restarts
+from workers.manager.orchestrators import last_runs, new_task
+from workers.manager.orchestrators.restarts import replacements
 
 
 def stop(tx: WriteTx, slot: slots.Slot) -> bool:
@@ -19,14 +20,14 @@ def stop(tx: WriteTx, slot: slots.Slot) -> bool:
     TaskLabel.AWAITS_BOOT.clear(last)
     tx.tasks.update(last)
     for task in slots.desired(slot):
-        restarts.retire(tx, task)
+        replacements.retire(tx, task)
     return True
 
 
 def create_stopped(tx: WriteTx, service: api.Service, number: int, now: float, rng: Random) -> None:
     """Fill a slot with a stopped replica that has never run."""
     for old in slots.desired(slots.find(tx, service.id, number)):
-        restarts.retire(tx, old)
+        replacements.retire(tx, old)
     template = new_task.template(service, get_cluster(tx), now)
     template.desired_state = template.status.state = api.TaskState.SHUTDOWN
     TaskLabel.STOPPED.write(template, True)

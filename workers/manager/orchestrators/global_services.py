@@ -30,12 +30,11 @@ from workers.manager.orchestrators import (
     event_filters,
     new_task,
     recovery,
-    restart_policy,
-    restarts,
     updater,
     versions,
 )
 from workers.manager.orchestrators.loop import Change, Loop
+from workers.manager.orchestrators.restarts import replacements, restart_policy
 from workers.manager.placement import fit, hosts
 from workers.manager.placement.dirty import is_dirty
 from workers.manager.slots import Slot
@@ -239,4 +238,6 @@ def _plan_decisions(slot: Slot, now: float, rng: Random) -> list[Change]:
 
 
 def _plan_shutdown(slot: Collection[api.Task]) -> list[Change]:
-    return [partial(restarts.shut_down, task_id=task.id) for task in slot if tasks.is_wanted(task)]
+    return [
+        partial(replacements.shut_down, task_id=task.id) for task in slot if tasks.is_wanted(task)
+    ]

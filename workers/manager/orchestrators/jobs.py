@@ -22,11 +22,12 @@ from swarmd.store import (
     get_cluster,
 )
 from workers.manager import slots
-from workers.manager.orchestrators import actions, event_filters, job_plan, new_task, restarts
+from workers.manager.orchestrators import actions, event_filters, job_plan, new_task
 from workers.manager.orchestrators.batch_loop import BatchLoop
 from workers.manager.orchestrators.job_plan import JobPlan
 from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.removals import remove
+from workers.manager.orchestrators.restarts import replacements
 from workers.manager.placement import affinity, exclusive
 
 
@@ -95,7 +96,7 @@ def _frees_slot(event: Any) -> bool:
 
 
 def _shut_down(task: api.Task) -> Change:
-    return partial(restarts.shut_down, task_id=task.id)
+    return partial(replacements.shut_down, task_id=task.id)
 
 
 def _plan_new_tasks(

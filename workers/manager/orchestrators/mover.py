@@ -13,16 +13,10 @@ from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, Select, Store, by
-from workers.manager.orchestrators import (
-    actions,
-    drain_order,
-    event_filters,
-    move_plan,
-    moves,
-    restarts,
-)
+from workers.manager.orchestrators import actions, drain_order, event_filters, move_plan, moves
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.move_plan import Step
+from workers.manager.orchestrators.restarts import replacements
 
 _POLL_SECONDS: Final = 1.0  # for delays and timeouts, only while a service has moves
 _SETTLE_SECONDS: Final = 2.0  # lets the scheduler react to a changed node
@@ -130,7 +124,7 @@ class Mover(TimedLoop):
             for task in slot
             if drain_order.is_global_dependency(tx, task, service)
         ]:
-            return [partial(restarts.shut_down, task_id=task.id) for task in stops]
+            return [partial(replacements.shut_down, task_id=task.id) for task in stops]
         if not found:
             self._active[service_id] = None
             # A task that is starting on a drained node may be running before it is shut down.

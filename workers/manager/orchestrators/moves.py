@@ -16,8 +16,9 @@ from swarmd.api.task_labels import TaskLabel
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import ReadTx, WriteTx
 from workers.manager import slots
-from workers.manager.orchestrators import new_task, restart_policy, restarts, update_plan
-from workers.manager.orchestrators.restarts import shut_down
+from workers.manager.orchestrators import new_task, update_plan
+from workers.manager.orchestrators.restarts import replacements, restart_policy
+from workers.manager.orchestrators.restarts.replacements import shut_down
 from workers.manager.orchestrators.versions import Purpose
 from workers.manager.placement import affinity
 
@@ -83,7 +84,7 @@ def stop_and_replace(
     """Shut down a slot's tasks at once, even on a node that is down, and replace the first."""
     replacement = _build(tx, wanted[0], service, now, rng)
     for task in wanted:
-        restarts.retire(tx, task)
+        replacements.retire(tx, task)
     new_task.put(tx, replacement, service)
 
 
@@ -126,7 +127,7 @@ def retry(
 
 
 def _build(tx: ReadTx, old: api.Task, service: api.Service, now: float, rng: Random) -> api.Task:
-    task = restarts.build_replacement(tx, old, service, now, rng, purpose=Purpose.MOVE)
+    task = replacements.build_replacement(tx, old, service, now, rng, purpose=Purpose.MOVE)
     task.desired_state = api.TaskState.READY
     TaskLabel.MOVED_FROM.write(task, old.id)
     if not task.node_id and tasks.is_running(old) and not affinity.has_pins(service):

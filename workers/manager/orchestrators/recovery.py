@@ -1,8 +1,8 @@
 """Detection of work that a previous leader left unfinished.
 
 A leader can fail between any two commits. This module finds tasks whose service was removed and
-tasks that should have been restarted. The `restarts` module recovers delayed starts, and `updater`
-recovers updates in progress.
+tasks that should have been restarted. The `replacements` module recovers delayed starts, and
+`updater` recovers updates in progress.
 """
 
 from collections.abc import Callable

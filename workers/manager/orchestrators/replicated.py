@@ -23,10 +23,11 @@ from swarmd.store import (
     get_cluster,
 )
 from workers.manager import slots
-from workers.manager.orchestrators import actions, event_filters, new_task, recovery, restart_policy
+from workers.manager.orchestrators import actions, event_filters, new_task, recovery
 from workers.manager.orchestrators.batch_loop import BatchLoop
 from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.removals import remove
+from workers.manager.orchestrators.restarts import restart_policy
 from workers.manager.orchestrators.updater import Updater
 from workers.manager.placement import affinity
 from workers.manager.slots import Slot

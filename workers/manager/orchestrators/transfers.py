@@ -18,8 +18,9 @@ from swarmd.api.task_labels import TaskLabel
 from swarmd.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, Deleted, ReadTx, Select, Updated, WriteTx, by
 from workers.manager import slots
-from workers.manager.orchestrators import manual_starts, new_task, restarts
+from workers.manager.orchestrators import manual_starts, new_task
 from workers.manager.orchestrators.loop import Change, Loop
+from workers.manager.orchestrators.restarts import replacements
 from workers.manager.orchestrators.versions import Purpose
 from workers.manager.placement import hosts
 from workers.manager.placement.dirty import is_dirty
@@ -146,7 +147,7 @@ def _transfer(
     if not leaving:
         return None
     for task in leaving:
-        restarts.shut_down(tx, task.id)
+        replacements.shut_down(tx, task.id)
     manual_starts.release(tx, service_id)  # failures after a move must not delay the way back
     return replace(tx, leaving[0], service, now, rng)
 
@@ -163,7 +164,7 @@ def replace(
     )
     if any(map(tasks.is_wanted_job, others)):
         return None
-    new = restarts.build_replacement(tx, old, service, now, rng, purpose=Purpose.TRANSFER)
+    new = replacements.build_replacement(tx, old, service, now, rng, purpose=Purpose.TRANSFER)
     if old.node_id and not new.node_id:
         TaskLabel.HOST.write(new, old.node_id)
     new.desired_state = api.TaskState.READY

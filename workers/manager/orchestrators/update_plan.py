@@ -24,8 +24,8 @@ from swarmd.api.lifecycle import moves, reloads, restarts
 from swarmd.api.replicas import overlap, traits
 from swarmd.api.task_labels import TaskLabel
 from swarmd.api.tasks import Impairment
-from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.new_task import belongs_to_update
+from workers.manager.orchestrators.restarts import restart_policy
 from workers.manager.placement.dirty import is_dirty
 from workers.manager.slots import Key, Slot
 

@@ -9,7 +9,8 @@ from swarmd.api import tasks
 from swarmd.api.lifecycle import restarts
 from swarmd.api.task_labels import TaskLabel
 from tests.support import builders
-from workers.manager.orchestrators import job_plan, restart_policy
+from workers.manager.orchestrators import job_plan
+from workers.manager.orchestrators.restarts import restart_policy
 
 State = api.TaskState
 

@@ -11,8 +11,8 @@ from swarmd.api import tasks, times
 from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.governor_pb2 import Breaker
 from tests.support import builders
-from workers.manager.orchestrators import restart_breaker
-from workers.manager.orchestrators.restart_breaker import (
+from workers.manager.orchestrators.restarts import breaker_rules
+from workers.manager.orchestrators.restarts.breaker_rules import (
     FAILURE_THRESHOLD,
     Event,
     Failure,
@@ -64,24 +64,22 @@ EXPECTED_TRANSITIONS = {
 @pytest.mark.parametrize("state", State.values())
 def test_state_transitions(state, event):
     if (state, event) in EXPECTED_TRANSITIONS:
-        assert EXPECTED_TRANSITIONS[state, event] == restart_breaker.next_state(state, event)
+        assert EXPECTED_TRANSITIONS[state, event] == breaker_rules.next_state(state, event)
     else:
         with pytest.raises(AssertionError, match="invalid event"):
-            restart_breaker.next_state(state, event)
+            breaker_rules.next_state(state, event)
 
 
 def test_reset_closes_every_open_state():
     open_states = [state for state in State.values() if state != State.CLOSED]
-    assert {State.CLOSED} == {
-        restart_breaker.next_state(state, Event.RESET) for state in open_states
-    }
+    assert {State.CLOSED} == {breaker_rules.next_state(state, Event.RESET) for state in open_states}
 
 
 @pytest.mark.parametrize(
     ("slots", "expected"), [(0, 0), (1, 1), (2, 2), (3, 3), (29, 3), (100, 10), (10_000, 1000)]
 )
 def test_min_failing_slots(slots, expected):
-    assert expected == restart_breaker.min_failing_slots(slots)
+    assert expected == breaker_rules.min_failing_slots(slots)
 
 
 def test_five_identical_failures_trip_single_slot():
@@ -113,11 +111,9 @@ def test_failures_outside_window_do_not_trip():
 
 def test_stable_task_resets_streak():
     web = service()
-    result = restart_breaker.rebuild_streak(
-        web, [failed_task(web, slot=index) for index in range(4)]
-    )
+    result = breaker_rules.rebuild_streak(web, [failed_task(web, slot=index) for index in range(4)])
     assert 4 == result.count
-    restart_breaker.record_failure(result, failed_task(web, uptime=100), web)
+    breaker_rules.record_failure(result, failed_task(web, uptime=100), web)
     assert (0, set()) == (result.count, result.slots)
 
 
@@ -134,20 +130,20 @@ def test_stable_task_resets_streak():
     ids=("a policy without a condition", "any", "on failure", "none", "max attempts", "label"),
 )
 def test_limited_policy_or_label_disables_breaker(exempt, web):
-    assert exempt == restart_breaker.is_exempt(web)
-    assert exempt == (not restart_breaker.counts_as_failure(failed_task(web), web))
+    assert exempt == breaker_rules.is_exempt(web)
+    assert exempt == (not breaker_rules.counts_as_failure(failed_task(web), web))
 
 
 def test_jobs_are_exempt():
     job = builders.service()
     job.spec.replicated_job.total_completions = 1
-    assert restart_breaker.is_exempt(job)
+    assert breaker_rules.is_exempt(job)
 
 
 def test_failures_during_update_do_not_count():
     web = service()
     web.update_status.state = api.UpdateStatus.UpdateState.UPDATING
-    assert not restart_breaker.counts_as_failure(failed_task(web), web)
+    assert not breaker_rules.counts_as_failure(failed_task(web), web)
 
 
 def test_old_spec_and_manager_failures_do_not_count():
@@ -155,16 +151,16 @@ def test_old_spec_and_manager_failures_do_not_count():
     old, enforced = failed_task(web), failed_task(web)
     old.spec_version.index = 99
     enforced.status.ClearField("applied_at")
-    assert not restart_breaker.counts_as_failure(old, web)
-    assert not restart_breaker.counts_as_failure(enforced, web)
+    assert not breaker_rules.counts_as_failure(old, web)
+    assert not breaker_rules.counts_as_failure(enforced, web)
 
 
 def test_task_lost_with_host_does_not_count():
     web = service()
     task = failed_task(web, exit_code=0)
-    assert restart_breaker.counts_as_failure(task, web)
+    assert breaker_rules.counts_as_failure(task, web)
     task.status.err = tasks.engine_lost_message(task.id)
-    assert not restart_breaker.counts_as_failure(task, web)
+    assert not breaker_rules.counts_as_failure(task, web)
 
 
 @pytest.mark.parametrize(
@@ -177,7 +173,7 @@ def test_task_lost_with_host_does_not_count():
 )
 def test_signature_ignores_numbers_and_ids(error, similar):
     first, second = (
-        restart_breaker.failure_signature(api.TaskStatus(err=text)) for text in (error, similar)
+        breaker_rules.failure_signature(api.TaskStatus(err=text)) for text in (error, similar)
     )
     assert first == second
 
@@ -185,7 +181,7 @@ def test_signature_ignores_numbers_and_ids(error, similar):
 def test_signature_distinguishes_exit_codes():
     web = service()
     signatures = {
-        restart_breaker.failure_signature(failed_task(web, exit_code=code).status)
+        breaker_rules.failure_signature(failed_task(web, exit_code=code).status)
         for code in (1, 1, 137)
     }
     assert {"exit code 1", "exit code 137"} == signatures
@@ -193,7 +189,7 @@ def test_signature_distinguishes_exit_codes():
 
 @given(st.integers(1, 10_000), st.integers(0, 2**32))
 def test_hold_period_doubles_up_to_the_limit(times_opened, seed):
-    seconds = restart_breaker.hold_seconds(builders.service(), times_opened, Random(seed))
+    seconds = breaker_rules.hold_seconds(builders.service(), times_opened, Random(seed))
     ceiling = min(30.0, 20.0 * 2 ** (min(times_opened, 64) - 1))
     assert ceiling / 2 <= seconds <= ceiling
 
@@ -214,7 +210,7 @@ def test_breaker_never_trips_below_threshold(failures, slot_count, oldest):
     if streak(*ordered).should_trip(slot_count, oldest):
         tail = ordered[-FAILURE_THRESHOLD:]
         assert 1 == len({item.signature for item in tail})
-        assert tail[-1].at - tail[0].at <= restart_breaker.WINDOW_SECONDS
+        assert tail[-1].at - tail[0].at <= breaker_rules.WINDOW_SECONDS
         assert oldest <= max(item.uptime for item in ordered)
 
 

@@ -10,10 +10,10 @@ from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.governor_pb2 import ListBreakersRequest, ResumeServiceRequest
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State, keep_running
-from workers.manager.orchestrators import restart_governor, restarts
 from workers.manager.orchestrators.manual_starts import RESUMED
-from workers.manager.orchestrators.restart_api import GovernorApi
-from workers.manager.orchestrators.restart_breaker import State as BreakerState
+from workers.manager.orchestrators.restarts import governor, replacements
+from workers.manager.orchestrators.restarts.breaker_rules import State as BreakerState
+from workers.manager.orchestrators.restarts.server import GovernorApi
 
 NODES = 3
 MAX_DELAY = "swarmd.restart-max-delay"
@@ -73,7 +73,7 @@ async def test_pending_start_is_cancelled_when_breaker_opens():
         await cluster.settle()
         waiting = cluster.desired(web)[0]
         now = cluster.clock.now()
-        await cluster.store.update(lambda tx: restarts.start_unless_held(tx, waiting.id, now))
+        await cluster.store.update(lambda tx: replacements.start_unless_held(tx, waiting.id, now))
         assert State.READY == cluster.get(waiting).desired_state
 
 
@@ -102,7 +102,7 @@ async def test_successful_probe_closes_breaker():
         cluster.behaviour = keep_running
         await cluster.advance(120)
         stored = breaker(cluster, web)
-        assert (BreakerState.CLOSED, restart_governor.RECOVERED) == (stored.state, stored.reason)
+        assert (BreakerState.CLOSED, governor.RECOVERED) == (stored.state, stored.reason)
         assert 3 == len(cluster.running(web))
 
 
@@ -159,7 +159,7 @@ async def test_update_closes_breaker():
         web = await cluster.update(web, lambda spec: spec.task.container.env.append("A=1"))
         await cluster.advance(30)
         assert not is_open(cluster, web)
-        assert restart_governor.UPDATED == breaker(cluster, web).reason
+        assert governor.UPDATED == breaker(cluster, web).reason
         assert 3 == len(cluster.running(web))
         assert api.UpdateStatus.UpdateState.COMPLETED == cluster.get(web).update_status.state
 

@@ -11,8 +11,8 @@ from swarmd.api import services, tasks, times
 from swarmd.api.lifecycle import restarts
 from swarmd.api.task_labels import TaskLabel
 from tests.support import builders
-from workers.manager.orchestrators import restart_policy
-from workers.manager.orchestrators.restart_policy import Restart
+from workers.manager.orchestrators.restarts import restart_policy
+from workers.manager.orchestrators.restarts.restart_policy import Restart
 
 Condition = api.RestartPolicy.RestartCondition
 State = api.TaskState

@@ -19,7 +19,8 @@ from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError, SwarmError
 from swarmd.store import ReadTx, Store, by
-from workers.manager.orchestrators import manual_starts, restarts
+from workers.manager.orchestrators import manual_starts
+from workers.manager.orchestrators.restarts import replacements
 
 
 class GovernorApi(GovernorServicer):
@@ -54,7 +55,7 @@ class GovernorApi(GovernorServicer):
         )
         now = self._clock.now()
         changes = [
-            partial(restarts.start, task_id=task_id, now=now)
+            partial(replacements.start, task_id=task_id, now=now)
             for task_id in find_delayed_tasks(self._store.view(), request.service_id)
         ]
         started = await self._store.batch(changes)
@@ -79,5 +80,5 @@ def find_delayed_tasks(tx: ReadTx, service_id: str) -> list[str]:
     return [
         task.id
         for task in ready
-        if not TaskLabel.UPDATE.is_set(task) and restarts.slot_is_free(tx, service, task)
+        if not TaskLabel.UPDATE.is_set(task) and replacements.slot_is_free(tx, service, task)
     ]

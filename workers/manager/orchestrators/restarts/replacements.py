@@ -32,15 +32,9 @@ from swarmd.store import (
     get_cluster,
 )
 from workers.manager import slots
-from workers.manager.orchestrators import (
-    new_task,
-    recovery,
-    restart_policy,
-    start_order,
-    update_plan,
-    versions,
-)
+from workers.manager.orchestrators import new_task, recovery, start_order, update_plan, versions
 from workers.manager.orchestrators.loop import Change, TimedLoop
+from workers.manager.orchestrators.restarts import restart_policy
 from workers.manager.orchestrators.versions import Purpose
 from workers.manager.placement import affinity, exclusive, hosts
 from workers.manager.placement.dirty import is_dirty

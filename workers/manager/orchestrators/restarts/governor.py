@@ -1,7 +1,7 @@
 """The loop that opens, probes and closes circuit breakers.
 
-Breaker state is stored in `tx.breakers`, and the rules are in `restart_breaker`. While a breaker is
-open, `restarts` and `new_task` keep one task per slot waiting in desired state READY.
+Breaker state is stored in `tx.breakers`, and the rules are in `breaker_rules`. While a breaker is
+open, `replacements` and `new_task` keep one task per slot waiting in desired state READY.
 """
 
 from collections.abc import Sequence
@@ -30,9 +30,10 @@ from swarmd.store import (
     by,
 )
 from workers.manager import slots
-from workers.manager.orchestrators import event_filters, restart_breaker, restarts
+from workers.manager.orchestrators import event_filters
 from workers.manager.orchestrators.loop import Change, TimedLoop
-from workers.manager.orchestrators.restart_breaker import State, Streak
+from workers.manager.orchestrators.restarts import breaker_rules, replacements
+from workers.manager.orchestrators.restarts.breaker_rules import State, Streak
 from workers.manager.placement import affinity
 
 log = get_logger(__name__)
@@ -41,7 +42,7 @@ RECOVERED: Final = "a task ran successfully"
 _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
 _RUNNING: Final = api.TaskState.RUNNING
 _READY: Final = api.TaskState.READY
-_BreakerEvent = restart_breaker.Event
+_BreakerEvent = breaker_rules.Event
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,12 +101,12 @@ class RestartGovernor(TimedLoop):
     def _record_failure(self, task: api.Task) -> None:
         tx = self.store.view()
         service = tx.services.get(task.service_id)
-        if service is None or not restart_breaker.counts_as_failure(task, service):
+        if service is None or not breaker_rules.counts_as_failure(task, service):
             return
         streak = self._streaks.get(service.id)
         if streak is None or streak.spec_version != service.spec_version.index:
             streak = self._streaks[service.id] = Streak(service.spec_version.index)
-        restart_breaker.record_failure(streak, task, service)
+        breaker_rules.record_failure(streak, task, service)
 
     async def reconcile(self) -> None:
         now = self.clock.now()
@@ -131,7 +132,7 @@ class RestartGovernor(TimedLoop):
             return self._evaluate_closed(tx, service, now)
         # The breaker may close and be checked again before its event arrives.
         self._streaks.pop(service_id, None)
-        if breaker.spec_version != service.spec_version.index or restart_breaker.is_exempt(service):
+        if breaker.spec_version != service.spec_version.index or breaker_rules.is_exempt(service):
             return [_plan_close(breaker, UPDATED, now, _BreakerEvent.RESET)]
         if breaker.state == State.PROBING:
             return self._evaluate_probe(tx, service, breaker, now)
@@ -142,10 +143,10 @@ class RestartGovernor(TimedLoop):
         current = streak is not None and streak.spec_version == service.spec_version.index
         if streak is None or not current or not streak.reached_threshold:
             return []
-        if services.update_in_progress(service) or restart_breaker.is_exempt(service):
+        if services.update_in_progress(service) or breaker_rules.is_exempt(service):
             return []
         replicas = service.spec.replicated.replicas  # 0 for a global service
-        if len(streak.slots) < restart_breaker.min_failing_slots(replicas):
+        if len(streak.slots) < breaker_rules.min_failing_slots(replicas):
             return []  # the common case; avoids scanning the service's tasks
         summary = summarize_tasks(tx, service, now)
         if not streak.should_trip(summary.slot_count, summary.oldest_seconds):
@@ -157,7 +158,7 @@ class RestartGovernor(TimedLoop):
     def _build_breaker(self, service: api.Service, streak: Streak, now: float) -> Breaker:
         return Breaker(
             id=service.id,
-            state=restart_breaker.next_state(State.CLOSED, _BreakerEvent.TRIPPED),
+            state=breaker_rules.next_state(State.CLOSED, _BreakerEvent.TRIPPED),
             spec_version=streak.spec_version,
             reason=streak.signature,
             failures=streak.count,
@@ -165,7 +166,7 @@ class RestartGovernor(TimedLoop):
             nodes=len(streak.nodes - {""}),
             times_opened=1,
             opened_at=times.timestamp(now),
-            next_at=times.timestamp(now + restart_breaker.hold_seconds(service, 1, self.rng)),
+            next_at=times.timestamp(now + breaker_rules.hold_seconds(service, 1, self.rng)),
             proof_seconds=streak.proof_seconds,
         )
 
@@ -180,7 +181,7 @@ class RestartGovernor(TimedLoop):
         if summary.oldest_seconds >= breaker.proof_seconds:
             return [_plan_close(breaker, RECOVERED, now, _BreakerEvent.RECOVERED)]
         placed = (task for task in summary.waiting if not _needs_node(tx, task))
-        free = (task for task in placed if restarts.slot_is_free(tx, service, task))
+        free = (task for task in placed if replacements.slot_is_free(tx, service, task))
         first = next(free, None)
         if first is None:
             # No task can be probed yet. Poll, because a task that keeps running emits no event.
@@ -203,7 +204,7 @@ class RestartGovernor(TimedLoop):
         if task is None or failed or not tasks.is_wanted(task) or _needs_node(tx, task):
             # A probe that was stopped by a node drain or a user is inconclusive: retry at once.
             times_opened = breaker.times_opened + failed
-            hold = restart_breaker.hold_seconds(service, times_opened, self.rng) if failed else 0.0
+            hold = breaker_rules.hold_seconds(service, times_opened, self.rng) if failed else 0.0
             return [partial(reopen, breaker=breaker, times_opened=times_opened, at=now + hold)]
         if not tasks.is_running(task):
             return []
@@ -220,7 +221,7 @@ class RestartGovernor(TimedLoop):
         service = tx.services.get(service_id)
         if service is not None:
             history = tx.tasks.find(by.service(service_id))
-            self._streaks[service_id] = restart_breaker.rebuild_streak(service, history)
+            self._streaks[service_id] = breaker_rules.rebuild_streak(service, history)
 
     def _is_relevant(self, event: Any) -> bool:
         """Return whether a task failed or belongs to a service with an open breaker."""
@@ -271,9 +272,9 @@ def trip(tx: WriteTx, breaker: Breaker) -> Breaker | None:
 def probe(tx: WriteTx, breaker: Breaker, task_id: str, now: float) -> Breaker | None:
     """Start one task as a probe."""
     updated = _copy_if_unchanged(tx, breaker)
-    if updated is None or restarts.start(tx, task_id, now) is None:
+    if updated is None or replacements.start(tx, task_id, now) is None:
         return None
-    updated.state = restart_breaker.next_state(updated.state, _BreakerEvent.HOLD_EXPIRED)
+    updated.state = breaker_rules.next_state(updated.state, _BreakerEvent.HOLD_EXPIRED)
     updated.probe_task_id = task_id
     return tx.breakers.update(updated)
 
@@ -283,7 +284,7 @@ def reopen(tx: WriteTx, breaker: Breaker, times_opened: int, at: float) -> Break
     updated = _copy_if_unchanged(tx, breaker)
     if updated is None:
         return None
-    updated.state = restart_breaker.next_state(updated.state, _BreakerEvent.PROBE_FAILED)
+    updated.state = breaker_rules.next_state(updated.state, _BreakerEvent.PROBE_FAILED)
     updated.probe_task_id = ""
     updated.failures += times_opened - updated.times_opened
     updated.times_opened = times_opened
@@ -291,14 +292,12 @@ def reopen(tx: WriteTx, breaker: Breaker, times_opened: int, at: float) -> Break
     return tx.breakers.update(updated)
 
 
-def close(
-    tx: WriteTx, breaker: Breaker, reason: str, event: restart_breaker.Event
-) -> Breaker | None:
+def close(tx: WriteTx, breaker: Breaker, reason: str, event: breaker_rules.Event) -> Breaker | None:
     """Close a breaker and record the reason."""
     updated = _copy_if_unchanged(tx, breaker)
     if updated is None:
         return None
-    updated.state = restart_breaker.next_state(updated.state, event)
+    updated.state = breaker_rules.next_state(updated.state, event)
     updated.reason = reason
     updated.probe_task_id = ""
     return tx.breakers.update(updated)
@@ -310,7 +309,7 @@ def delete_breaker(tx: WriteTx, service_id: str) -> None:
         tx.breakers.delete(service_id)
 
 
-def _plan_close(breaker: Breaker, reason: str, now: float, event: restart_breaker.Event) -> Change:
+def _plan_close(breaker: Breaker, reason: str, now: float, event: breaker_rules.Event) -> Change:
     held = round(now - times.seconds(breaker.opened_at), 1)
     details = fields(service=breaker.id, reason=reason, held_seconds=held)
     log.info("circuit breaker closed", extra=details)

@@ -1,0 +1,1 @@
+"""Restarts of tasks: the policy, the replacements and the circuit breaker."""
