@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from swarmd import api
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.revisions_pb2 import Revision
-from swarmd.api.releases import revisions, spec_diff
+from swarmd.api.releases import canaries, revisions, spec_diff
 from swarmd.errors import FailedPreconditionError
 
 
@@ -33,13 +33,22 @@ class Target:
 
 
 def choose(service: api.Service, history: Sequence[Revision]) -> Target:
-    """Return the last revision before the current one that is not known to have failed."""
+    """Return the last revision before the current one that is not known to have failed.
+
+    A canary returns to the release of the other replicas, and a paused rollback keeps its target.
+    """
     name, has_previous = service.spec.annotations.name, service.HasField("previous_spec")
     previous = _previous_revision(service, history)
     if len(history) <= 1 or (has_previous and previous is None):  # the last change was not recorded
         if not has_previous:
             raise FailedPreconditionError(f"service {name} has no previous spec to roll back to")
         return Target(service.previous_spec)
+    if previous and canaries.is_active(service):
+        return Target(service.previous_spec, previous.number)
+    if service.update_status.state == api.UpdateStatus.ROLLBACK_PAUSED:
+        same = [item for item in history if revisions.is_same(item.spec, service.spec)]
+        if not all(item.failed for item in same[:-1]):
+            return Target(service.spec, same[-2].number, is_previous=False)
     candidates = [item for item in history[:-1] if not item.failed]
     if not candidates:
         raise FailedPreconditionError(

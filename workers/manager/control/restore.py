@@ -242,7 +242,7 @@ def _restore(
     now = times.seconds(note.time)
     has_failed = services.is_job(service) and service_history.has_failed(tx, service, now)
     if spec == service.spec and not has_failed:
-        return False
+        return service_writes.resume_rollback(tx, service.id, note)
     service_writes.set_spec(tx, service, spec, note)
     return True
 

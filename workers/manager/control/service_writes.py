@@ -8,7 +8,7 @@ from typing import Final
 from swarmd import api, ids
 from swarmd.api import services, times
 from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import moves, stopping
+from swarmd.api.lifecycle import moves, stopping, switching
 from swarmd.api.networking import domains
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StartCanaryRequest
 from swarmd.api.releases import canaries, revisions, rollbacks
@@ -196,6 +196,22 @@ def restore(
     if not services.is_job(service):  # a job starts a new run instead
         _start_rollback(service, note)
     return _finish_update(tx, service, old, note)
+
+
+def resume_rollback(tx: WriteTx, service_id: str, note: RevisionNote) -> bool:
+    """Repeat a paused rollback, and return whether there was one.
+
+    It replaces the failed replicas again, so that it stops no working one if it still fails.
+    """
+    old = get_service(tx, service_id)
+    if old.update_status.state != _State.ROLLBACK_PAUSED or stopping.is_stopped(old.spec):
+        return False
+    service = tx.services.copy(service_id)
+    if unfinished_updates.is_unfinished(tx, old, times.seconds(note.time)):
+        _replace_spec(service, switching.forced(old.spec), keeps_previous=True)
+    _start_rollback(service, note)
+    _finish_update(tx, service, old, note)
+    return True
 
 
 def _begin_update(

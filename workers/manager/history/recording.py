@@ -10,7 +10,7 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory, StackRevision
-from swarmd.api.releases import revisions
+from swarmd.api.releases import canaries, revisions
 from swarmd.api.settings import kinds
 from swarmd.store import ReadTx, WriteTx, by
 from swarmd.store.transaction import MAX_BYTES
@@ -108,6 +108,8 @@ def _add_revision(
 ) -> None:
     names = {stack_history.stack_of(old.spec), stack_history.stack_of(new.spec)} - {""}
     stacks = [pending.read(tx, name, note) for name in sorted(names)]
+    for stack in stacks:
+        _abandon_canary(tx, stack, old)
     history = _store_current(tx, old, note)
     revision = service_history.following(history[-1], new, note)
     if note.cause in ROLLBACKS and not (note.cause == RevisionNote.ROLLBACK and note.restored):
@@ -125,6 +127,15 @@ def _add_revision(
     pending.service_ids.append(new.id)
 
 
+def _abandon_canary(tx: ReadTx, stack: StackHistory, replaced: api.Service) -> None:
+    """Keep a later rollback from giving all replicas a release that was never promoted."""
+    trials = stack_history.canary_numbers(tx, stack, [replaced])
+    outcome = StackRevision.INTERRUPTED if canaries.is_healthy(replaced) else StackRevision.FAILED
+    for revision in stack.revisions:
+        if revision.number in trials and not stack_history.has_failed(revision):
+            revision.outcome = outcome
+
+
 def record_removal(tx: WriteTx, service: api.Service, note: RevisionNote) -> None:
     """Delete a service, keeping the revisions that its stack can return to."""
     name = stack_history.stack_of(service.spec)
@@ -134,6 +145,7 @@ def record_removal(tx: WriteTx, service: api.Service, note: RevisionNote) -> Non
             and not note.origin.deploys_stack
             and len(stack_history.list_services(tx, name)) == 1
         ):
+            pending.stacks.pop(name, None)
             retention.delete_stack(tx, stack_history.history_id(name))
         elif name and not outdated_managers(tx):
             stack = pending.read(tx, name, note)

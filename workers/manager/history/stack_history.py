@@ -6,13 +6,14 @@ was last stored are added to it when it is read.
 """
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import pairwise
 from typing import Final
 
 from swarmd import api
 from swarmd.api import labels, times
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory, StackRevision
+from swarmd.api.releases import canaries, revisions
 from swarmd.store import ReadTx
 from workers.manager import cluster_settings
 from workers.manager.history import service_history
@@ -145,6 +146,21 @@ def with_undone(tx: ReadTx, history: Sequence[Revision]) -> list[Revision]:
             result[index] = Revision(failed=True)
             result[index].MergeFrom(revision)
     return result
+
+
+def canary_numbers(tx: ReadTx, history: StackHistory, current: Iterable[api.Service]) -> set[int]:
+    """Return the revisions that only started or changed an active canary of these services."""
+    numbers = set()
+    for service in filter(canaries.is_active, current):
+        name, own = service.spec.annotations.name, service_history.read(tx, service)
+        kept = (item.number for item in own if revisions.is_same(item.spec, service.previous_spec))
+        base = max(kept, default=0)
+        for revision in history.revisions:
+            member = revision.members.get(name)
+            is_later = member and member.service_id == service.id and member.revision > base
+            if is_later and revision.note.cause == RevisionNote.CANARY:
+                numbers.add(revision.number)
+    return numbers
 
 
 def has_failed(revision: StackRevision) -> bool:
