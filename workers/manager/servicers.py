@@ -148,7 +148,7 @@ class Servicers:
             alerts,
             data.mover,
             proxy,
-            DeploymentRunner(store, clock, rng, log_broker.SubscribeLogs),
+            DeploymentRunner(store, clock, rng, control.remove_object, log_broker.SubscribeLogs),
         )
 
 

@@ -197,16 +197,18 @@ class SimulatedManager:
             data = DataApi(store, NodeClient(relay), self.clock, self._rng)
             self._network.server = Server((dispatcher, dispatcher.node_loss, discovery, data))
             self.control = ControlServicer(store, self.clock, self._rng, NoMembers())
-            leadership = Leadership(store, partial(self._components, store, dispatcher, data))
+            leadership = Leadership(
+                store, partial(self._components, store, dispatcher, data, self.control)
+            )
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._observer.follow(store))
                 group.create_task(discovery.run())
                 group.create_task(leadership.run())
 
     def _components(
-        self, store: Store, dispatcher: Dispatcher, data: DataApi
+        self, store: Store, dispatcher: Dispatcher, data: DataApi, control: ControlServicer
     ) -> Sequence[Component]:
         parts = self.components(store, self.clock, self._rng, dispatcher)
-        runner = DeploymentRunner(store, self.clock, self._rng)
+        runner = DeploymentRunner(store, self.clock, self._rng, control.remove_object)
         alerts = AlertMonitor(store, self.clock, self._rng)
         return [NamedComponent(part) for part in (*parts, runner, data.mover, alerts)]

@@ -41,6 +41,9 @@ class Deployment(_message.Message):
         UPDATE_SECRET: Deployment._Action.ValueType  # 4
         UPDATE_CONFIG: Deployment._Action.ValueType  # 5
         RESTART: Deployment._Action.ValueType  # 6
+        SERVICE_CHANGE: Deployment._Action.ValueType  # 7
+        """These two are stored once every manager advertises `deployment.change`."""
+        REMOVAL: Deployment._Action.ValueType  # 8
 
     class Action(_Action, metaclass=_ActionEnumTypeWrapper): ...
     DEPLOY: Deployment.Action.ValueType  # 0
@@ -50,6 +53,9 @@ class Deployment(_message.Message):
     UPDATE_SECRET: Deployment.Action.ValueType  # 4
     UPDATE_CONFIG: Deployment.Action.ValueType  # 5
     RESTART: Deployment.Action.ValueType  # 6
+    SERVICE_CHANGE: Deployment.Action.ValueType  # 7
+    """These two are stored once every manager advertises `deployment.change`."""
+    REMOVAL: Deployment.Action.ValueType  # 8
 
     class _State:
         ValueType = _typing.NewType("ValueType", _builtins.int)
@@ -88,6 +94,8 @@ class Deployment(_message.Message):
         STOP_SERVICE: Deployment._Change.ValueType  # 6
         START_SERVICE: Deployment._Change.ValueType  # 7
         RESTART_SERVICE: Deployment._Change.ValueType  # 8
+        SCALE: Deployment._Change.ValueType  # 9
+        """Only in a SERVICE_CHANGE: it replaces no task, and leaves an unfinished update alone."""
 
     class Change(_Change, metaclass=_ChangeEnumTypeWrapper): ...
     NONE: Deployment.Change.ValueType  # 0
@@ -100,6 +108,8 @@ class Deployment(_message.Message):
     STOP_SERVICE: Deployment.Change.ValueType  # 6
     START_SERVICE: Deployment.Change.ValueType  # 7
     RESTART_SERVICE: Deployment.Change.ValueType  # 8
+    SCALE: Deployment.Change.ValueType  # 9
+    """Only in a SERVICE_CHANGE: it replaces no task, and leaves an unfinished update alone."""
 
     @_typing.final
     class Member(_message.Message):
@@ -122,6 +132,8 @@ class Deployment(_message.Message):
         ALL_AT_ONCE_FIELD_NUMBER: _builtins.int
         REMARK_FIELD_NUMBER: _builtins.int
         SLOTS_FIELD_NUMBER: _builtins.int
+        DOWN_FIELD_NUMBER: _builtins.int
+        RUN_FIELD_NUMBER: _builtins.int
         name: _builtins.str
         service_id: _builtins.str
         change: Global___Deployment.Change.ValueType
@@ -140,6 +152,8 @@ class Deployment(_message.Message):
         all_at_once: _builtins.bool
         remark: _builtins.str
         """Why there was nothing to stop or start, such as "is already stopped"."""
+        run: _builtins.int
+        """The run of a scheduled job that it waits for, or 0 for the latest."""
         @_builtins.property
         def declared(self) -> _objects_pb2.Service.Scale:
             """What the stack file declares, which a manual stop or start may override."""
@@ -151,6 +165,10 @@ class Deployment(_message.Message):
         @_builtins.property
         def slots(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
             """As in StartOperationRequest."""
+
+        @_builtins.property
+        def down(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+            """The slots or node IDs of the replicas that were already down, and that it does not replace."""
 
         def __init__(
             self,
@@ -170,10 +188,37 @@ class Deployment(_message.Message):
             all_at_once: _builtins.bool = ...,
             remark: _builtins.str = ...,
             slots: _abc.Iterable[_builtins.int] | None = ...,
+            down: _abc.Iterable[_builtins.str] | None = ...,
+            run: _builtins.int = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _typing.Literal["declared", b"declared", "replica", b"replica"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["all_at_once", b"all_at_once", "change", b"change", "declared", b"declared", "halted", b"halted", "is_named", b"is_named", "name", b"name", "pending", b"pending", "remark", b"remark", "replica", b"replica", "revision", b"revision", "service_id", b"service_id", "slots", b"slots", "spec_version", b"spec_version", "step", b"step", "stopped", b"stopped"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["all_at_once", b"all_at_once", "change", b"change", "declared", b"declared", "down", b"down", "halted", b"halted", "is_named", b"is_named", "name", b"name", "pending", b"pending", "remark", b"remark", "replica", b"replica", "revision", b"revision", "run", b"run", "service_id", b"service_id", "slots", b"slots", "spec_version", b"spec_version", "step", b"step", "stopped", b"stopped"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class Object(_message.Message):
+        """A secret, config or network that is removed after the services of its stack."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KIND_FIELD_NUMBER: _builtins.int
+        ID_FIELD_NUMBER: _builtins.int
+        NAME_FIELD_NUMBER: _builtins.int
+        kind: _builtins.str
+        id: _builtins.str
+        name: _builtins.str
+        def __init__(
+            self,
+            *,
+            kind: _builtins.str = ...,
+            id: _builtins.str = ...,
+            name: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "kind", b"kind", "name", b"name"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -186,11 +231,14 @@ class Deployment(_message.Message):
         TASK_ID_FIELD_NUMBER: _builtins.int
         OUTPUT_FIELD_NUMBER: _builtins.int
         ROLLED_BACK_FIELD_NUMBER: _builtins.int
+        DELAY_FIELD_NUMBER: _builtins.int
         service: _builtins.str
         message: _builtins.str
         task_id: _builtins.str
         rolled_back: _builtins.bool
         """Set if the service has returned to its previous spec by itself."""
+        delay: _builtins.str
+        """Set if the service was still waiting, such as "not converged after 90 s"."""
         @_builtins.property
         def output(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
             """The last lines of the task's log, which a rollback may delete."""
@@ -203,10 +251,11 @@ class Deployment(_message.Message):
             task_id: _builtins.str = ...,
             output: _abc.Iterable[_builtins.str] | None = ...,
             rolled_back: _builtins.bool = ...,
+            delay: _builtins.str = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["message", b"message", "output", b"output", "rolled_back", b"rolled_back", "service", b"service", "task_id", b"task_id"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["delay", b"delay", "message", b"message", "output", b"output", "rolled_back", b"rolled_back", "service", b"service", "task_id", b"task_id"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -287,6 +336,8 @@ class Deployment(_message.Message):
     IS_CERTIFICATE_FIELD_NUMBER: _builtins.int
     SCOPE_FIELD_NUMBER: _builtins.int
     NEW_DATA_FIELD_NUMBER: _builtins.int
+    REMOVED_STACKS_FIELD_NUMBER: _builtins.int
+    OBJECTS_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     sequence: _builtins.int
     """Orders deployments, even if the clock is set back."""
@@ -309,7 +360,7 @@ class Deployment(_message.Message):
     interrupted: _builtins.bool
     """Set if it failed because another client changed one of its services."""
     detached: _builtins.bool
-    """Set if its client does not wait for the outcome."""
+    """Set if its client does not wait for the outcome. Such a removal waits for no task to stop."""
     ending: Global___Deployment.State.ValueType
     """FAILED or CANCELLED, while its services are halted in several transactions."""
     is_certificate: _builtins.bool
@@ -340,12 +391,18 @@ class Deployment(_message.Message):
     def checkpoint(self) -> Global___Deployment.Checkpoint: ...
     @_builtins.property
     def scope(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """For a stop, start or restart: the stacks of its services, with "" for those that have none."""
+        """For STOP, START, RESTART and later actions: its services' stacks, with "" for those that have none."""
 
     @_builtins.property
     def new_data(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The data directories that start empty."""
 
+    @_builtins.property
+    def removed_stacks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """REMOVAL: the stacks that are removed entirely, and their other objects."""
+
+    @_builtins.property
+    def objects(self) -> _containers.RepeatedCompositeFieldContainer[Global___Deployment.Object]: ...
     def __init__(
         self,
         *,
@@ -376,10 +433,12 @@ class Deployment(_message.Message):
         is_certificate: _builtins.bool = ...,
         scope: _abc.Iterable[_builtins.str] | None = ...,
         new_data: _abc.Iterable[_builtins.str] | None = ...,
+        removed_stacks: _abc.Iterable[_builtins.str] | None = ...,
+        objects: _abc.Iterable[Global___Deployment.Object] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["checkpoint", b"checkpoint", "meta", b"meta", "origin", b"origin", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cause", b"cause", "checkpoint", b"checkpoint", "created_id", b"created_id", "created_name", b"created_name", "detached", b"detached", "ending", b"ending", "failures", b"failures", "id", b"id", "interrupted", b"interrupted", "is_certificate", b"is_certificate", "locks", b"locks", "members", b"members", "meta", b"meta", "new_data", b"new_data", "origin", b"origin", "restored", b"restored", "revision", b"revision", "rollback_members", b"rollback_members", "rollback_on_failure", b"rollback_on_failure", "scope", b"scope", "sequence", b"sequence", "since", b"since", "state", b"state", "subject", b"subject", "timeout_seconds", b"timeout_seconds", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cause", b"cause", "checkpoint", b"checkpoint", "created_id", b"created_id", "created_name", b"created_name", "detached", b"detached", "ending", b"ending", "failures", b"failures", "id", b"id", "interrupted", b"interrupted", "is_certificate", b"is_certificate", "locks", b"locks", "members", b"members", "meta", b"meta", "new_data", b"new_data", "objects", b"objects", "origin", b"origin", "removed_stacks", b"removed_stacks", "restored", b"restored", "revision", b"revision", "rollback_members", b"rollback_members", "rollback_on_failure", b"rollback_on_failure", "scope", b"scope", "sequence", b"sequence", "since", b"since", "state", b"state", "subject", b"subject", "timeout_seconds", b"timeout_seconds", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -507,6 +566,99 @@ class StartOperationRequest(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___StartOperationRequest: _TypeAlias = StartOperationRequest  # noqa: Y015
+
+@_typing.final
+class AwaitChangesRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class Change(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        SERVICE_FIELD_NUMBER: _builtins.int
+        KIND_FIELD_NUMBER: _builtins.int
+        TIME_FIELD_NUMBER: _builtins.int
+        kind: Global___Deployment.Change.ValueType
+        """NONE, CREATE, UPDATE, SCALE, RESTORE, or RESTART_SERVICE for a run."""
+        @_builtins.property
+        def service(self) -> _objects_pb2.Service:
+            """The service as the change has left it."""
+
+        @_builtins.property
+        def time(self) -> _timestamp_pb2.Timestamp:
+            """When the manager made the change. Without it, no replica counts as already down."""
+
+        def __init__(
+            self,
+            *,
+            service: _objects_pb2.Service | None = ...,
+            kind: Global___Deployment.Change.ValueType = ...,
+            time: _timestamp_pb2.Timestamp | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["service", b"service", "time", b"time"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["kind", b"kind", "service", b"service", "time", b"time"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    ID_FIELD_NUMBER: _builtins.int
+    TIMEOUT_SECONDS_FIELD_NUMBER: _builtins.int
+    CHANGES_FIELD_NUMBER: _builtins.int
+    id: _builtins.str
+    """As in StartDeploymentRequest."""
+    timeout_seconds: _builtins.float
+    @_builtins.property
+    def changes(self) -> _containers.RepeatedCompositeFieldContainer[Global___AwaitChangesRequest.Change]: ...
+    def __init__(
+        self,
+        *,
+        id: _builtins.str = ...,
+        timeout_seconds: _builtins.float = ...,
+        changes: _abc.Iterable[Global___AwaitChangesRequest.Change] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "id", b"id", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AwaitChangesRequest: _TypeAlias = AwaitChangesRequest  # noqa: Y015
+
+@_typing.final
+class StartRemovalRequest(_message.Message):
+    """A removal waits for no lock. While it is active, it is listed, and deployments wait for it."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ID_FIELD_NUMBER: _builtins.int
+    TIMEOUT_SECONDS_FIELD_NUMBER: _builtins.int
+    DETACHED_FIELD_NUMBER: _builtins.int
+    STACKS_FIELD_NUMBER: _builtins.int
+    SERVICE_IDS_FIELD_NUMBER: _builtins.int
+    id: _builtins.str
+    """As in StartDeploymentRequest."""
+    timeout_seconds: _builtins.float
+    detached: _builtins.bool
+    @_builtins.property
+    def stacks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def service_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        id: _builtins.str = ...,
+        timeout_seconds: _builtins.float = ...,
+        detached: _builtins.bool = ...,
+        stacks: _abc.Iterable[_builtins.str] | None = ...,
+        service_ids: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["detached", b"detached", "id", b"id", "service_ids", b"service_ids", "stacks", b"stacks", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StartRemovalRequest: _TypeAlias = StartRemovalRequest  # noqa: Y015
 
 @_typing.final
 class StartDeploymentResponse(_message.Message):
@@ -730,7 +882,9 @@ class GetDeploymentResponse(_message.Message):
     def deployment(self) -> Global___Deployment: ...
     @_builtins.property
     def progress(self) -> _containers.RepeatedCompositeFieldContainer[Global___GetDeploymentResponse.Progress]:
-        """Some of the services that it waits for. Empty if the deployment has just changed."""
+        """Some of the services that it waits for. Empty if the deployment has just changed.
+        For a SERVICE_CHANGE that has ended, the services that were changed.
+        """
 
     def __init__(
         self,
@@ -796,20 +950,24 @@ class CancelDeploymentRequest(_message.Message):
 
     ID_FIELD_NUMBER: _builtins.int
     ONLY_IF_BLOCKED_FIELD_NUMBER: _builtins.int
+    FOR_ROLLBACK_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     only_if_blocked: _builtins.bool
     """Sent by a client that waits for the lock. The deployment then fails if it is detached, has no
     automatic rollback and only waits for tasks that cannot start. Otherwise it continues.
     """
+    for_rollback: _builtins.bool
+    """Set if that client wants to roll back. Any deployment then fails if its release does not start."""
     def __init__(
         self,
         *,
         id: _builtins.str = ...,
         only_if_blocked: _builtins.bool = ...,
+        for_rollback: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "only_if_blocked", b"only_if_blocked"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["for_rollback", b"for_rollback", "id", b"id", "only_if_blocked", b"only_if_blocked"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -44,6 +44,16 @@ class DeploymentsStub:
                 request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartOperationRequest.SerializeToString,
                 response_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
                 _registered_method=True)
+        self.AwaitChanges = channel.unary_unary(
+                '/swarmd.v1.Deployments/AwaitChanges',
+                request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.AwaitChangesRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
+                _registered_method=True)
+        self.StartRemoval = channel.unary_unary(
+                '/swarmd.v1.Deployments/StartRemoval',
+                request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartRemovalRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
+                _registered_method=True)
         self.GetDeploymentCheck = channel.unary_unary(
                 '/swarmd.v1.Deployments/GetDeploymentCheck',
                 request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.GetDeploymentCheckRequest.SerializeToString,
@@ -83,6 +93,20 @@ class DeploymentsServicer:
 
     def StartOperation(self, request, context):
         """Stops, starts or restarts stacks, services and replicas. Since 0.6.0.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AwaitChanges(self, request, context):
+        """Starts an operation that decides the outcome of changes which the client has made. Since 0.7.0.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def StartRemoval(self, request, context):
+        """Removes stacks and services, with dependents first. Since 0.7.0.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -135,6 +159,16 @@ def add_DeploymentsServicer_to_server(servicer, server):
             'StartOperation': grpc.unary_unary_rpc_method_handler(
                     servicer.StartOperation,
                     request_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartOperationRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.SerializeToString,
+            ),
+            'AwaitChanges': grpc.unary_unary_rpc_method_handler(
+                    servicer.AwaitChanges,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.AwaitChangesRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.SerializeToString,
+            ),
+            'StartRemoval': grpc.unary_unary_rpc_method_handler(
+                    servicer.StartRemoval,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartRemovalRequest.FromString,
                     response_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.SerializeToString,
             ),
             'GetDeploymentCheck': grpc.unary_unary_rpc_method_handler(
@@ -216,6 +250,60 @@ class Deployments:
             target,
             '/swarmd.v1.Deployments/StartOperation',
             swarmd_dot_api_dot_protos_dot_deployments__pb2.StartOperationRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AwaitChanges(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/swarmd.v1.Deployments/AwaitChanges',
+            swarmd_dot_api_dot_protos_dot_deployments__pb2.AwaitChangesRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def StartRemoval(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/swarmd.v1.Deployments/StartRemoval',
+            swarmd_dot_api_dot_protos_dot_deployments__pb2.StartRemovalRequest.SerializeToString,
             swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
             options,
             channel_credentials,

@@ -35,6 +35,10 @@ class DeploymentsStub:
     """Starts a deployment, unless another one or a running migration is in the way."""
     StartOperation: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.StartOperationRequest, _deployments_pb2.StartDeploymentResponse]
     """Stops, starts or restarts stacks, services and replicas. Since 0.6.0."""
+    AwaitChanges: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.AwaitChangesRequest, _deployments_pb2.StartDeploymentResponse]
+    """Starts an operation that decides the outcome of changes which the client has made. Since 0.7.0."""
+    StartRemoval: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.StartRemovalRequest, _deployments_pb2.StartDeploymentResponse]
+    """Removes stacks and services, with dependents first. Since 0.7.0."""
     GetDeploymentCheck: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.GetDeploymentCheckRequest, _deployments_pb2.GetDeploymentCheckResponse]
     """Fails with everything in a planned deployment that the caller's roles do not allow, or
     with a domain that the stack cannot have.
@@ -55,6 +59,10 @@ class DeploymentsAsyncStub(DeploymentsStub):
     """Starts a deployment, unless another one or a running migration is in the way."""
     StartOperation: _aio.UnaryUnaryMultiCallable[_deployments_pb2.StartOperationRequest, _deployments_pb2.StartDeploymentResponse]  # type: ignore[assignment]
     """Stops, starts or restarts stacks, services and replicas. Since 0.6.0."""
+    AwaitChanges: _aio.UnaryUnaryMultiCallable[_deployments_pb2.AwaitChangesRequest, _deployments_pb2.StartDeploymentResponse]  # type: ignore[assignment]
+    """Starts an operation that decides the outcome of changes which the client has made. Since 0.7.0."""
+    StartRemoval: _aio.UnaryUnaryMultiCallable[_deployments_pb2.StartRemovalRequest, _deployments_pb2.StartDeploymentResponse]  # type: ignore[assignment]
+    """Removes stacks and services, with dependents first. Since 0.7.0."""
     GetDeploymentCheck: _aio.UnaryUnaryMultiCallable[_deployments_pb2.GetDeploymentCheckRequest, _deployments_pb2.GetDeploymentCheckResponse]  # type: ignore[assignment]
     """Fails with everything in a planned deployment that the caller's roles do not allow, or
     with a domain that the stack cannot have.
@@ -84,6 +92,22 @@ class DeploymentsServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_deployments_pb2.StartDeploymentResponse, _abc.Awaitable[_deployments_pb2.StartDeploymentResponse]]:
         """Stops, starts or restarts stacks, services and replicas. Since 0.6.0."""
+
+    @_abc_1.abstractmethod
+    def AwaitChanges(
+        self,
+        request: _deployments_pb2.AwaitChangesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_deployments_pb2.StartDeploymentResponse, _abc.Awaitable[_deployments_pb2.StartDeploymentResponse]]:
+        """Starts an operation that decides the outcome of changes which the client has made. Since 0.7.0."""
+
+    @_abc_1.abstractmethod
+    def StartRemoval(
+        self,
+        request: _deployments_pb2.StartRemovalRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_deployments_pb2.StartDeploymentResponse, _abc.Awaitable[_deployments_pb2.StartDeploymentResponse]]:
+        """Removes stacks and services, with dependents first. Since 0.7.0."""
 
     @_abc_1.abstractmethod
     def GetDeploymentCheck(

@@ -19,6 +19,8 @@ _ACTIONS: Final = {
     Deployment.RESTART: ("stack restart", "restart"),
     Deployment.UPDATE_SECRET: ("secret update", "update"),
     Deployment.UPDATE_CONFIG: ("config update", "update"),
+    Deployment.SERVICE_CHANGE: ("service update", "update"),
+    Deployment.REMOVAL: ("stack rm", "removal"),
 }
 
 

@@ -77,6 +77,7 @@ SINCE: Final[dict[str, str]] = {
     "deployment.operation": "0.6.0",
     "revision.deleted-upload": "0.6.0",
     "setting.revision-history-limit": "0.6.0",
+    "deployment.change": "0.7.0",
 }
 """The first release that can read each kind of object, by the kind's name in the store."""
 

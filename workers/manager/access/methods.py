@@ -105,6 +105,7 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
         "ReportData": _ADMIN,
     },
     "Deployments": {
+        "AwaitChanges": Rule(in_stack(_OPERATOR)),
         "CancelDeployment": _change(requests.cancel_deployment),
         "GetDeploymentCheck": Rule(requests.check_deployment),
         "GetDeployment": _FILTERED,
@@ -112,6 +113,7 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
         "RejectDeployment": Rule(requests.named_stack(_OPERATOR)),
         "StartDeployment": _change(requests.start_deployment),
         "StartOperation": _change(requests.start_operation),
+        "StartRemoval": _change(requests.start_removal),
     },
     "Discovery": {"Follow": _ADMIN},
     "Dispatcher": dict.fromkeys(

@@ -223,6 +223,12 @@ def start_operation(request: Request) -> None:
         replicas.check(request.tx, request.permissions, list(filter(None, started)))
 
 
+def start_removal(request: Request) -> None:
+    request.require_for_objects(Grant.DEPLOYER)
+    for stack in request.message.stacks:
+        request.require(Grant.DEPLOYER, stack)
+
+
 def check_deployment(request: Request) -> None:
     message = request.message
     request.require(Grant.DEPLOYER, message.name)

@@ -10,10 +10,12 @@ from swarmd import api
 from swarmd.api.lifecycle import one_off, reloads
 from swarmd.api.protos.data_pb2 import MoveDataRequest, RemoveDataRequest
 from swarmd.api.protos.deployments_pb2 import (
+    AwaitChangesRequest,
     Deployment,
     StartDeploymentRequest,
     StartDeploymentResponse,
     StartOperationRequest,
+    StartRemovalRequest,
 )
 from swarmd.api.protos.node_calls_pb2 import CallFrame
 from swarmd.api.protos.proxy_pb2 import RenewDomainRequest
@@ -55,6 +57,8 @@ def find(tx: ReadTx, request: Any) -> Iterator[Any]:
     """Yield the existing objects that can belong to a stack and that the request names by ID."""
     if isinstance(request, RenewDomainRequest) and (domain := tx.domains.get(request.name)):
         yield from filter(None, [tx.services.get(domain.service_id)])
+    if isinstance(request, AwaitChangesRequest):
+        yield from filter(None, (tx.services.get(item.service.id) for item in request.changes))
     for field, value in request.ListFields():
         if table := _TABLE_BY_FIELD.get(field.name):
             object_ids = [value] if isinstance(value, str) else dict.fromkeys(value)
@@ -95,9 +99,8 @@ def describe(tx: ReadTx, method: MethodDescriptor, request: Any) -> str:
         verb = "roll back service"
     objects = () if isinstance(request, RenewDomainRequest) else find(tx, request)
     names = list(dict.fromkeys(annotations(obj).name for obj in objects))
-    if isinstance(request, StartOperationRequest):
-        verb = deployments.command(Deployment(action=request.action)).removeprefix("stack ")
-        names += request.stacks
+    if isinstance(request, StartOperationRequest | StartRemovalRequest):
+        verb, names = _operation_verb(request), [*names, *request.stacks]
     elif isinstance(request, MoveDataRequest):
         verb = f"move the data of {request.replica[:_MAX_NAME_LENGTH]} to"
         names = [request.new_name] if request.new_name else []
@@ -111,6 +114,12 @@ def describe(tx: ReadTx, method: MethodDescriptor, request: Any) -> str:
     if len(names) > _MAX_NAMES:
         names[_MAX_NAMES:] = ["…"]
     return f"{verb} {', '.join(names)}".rstrip()
+
+
+def _operation_verb(request: StartOperationRequest | StartRemovalRequest) -> str:
+    if isinstance(request, StartRemovalRequest):
+        return "remove stack" if request.stacks else "remove service"
+    return deployments.command(Deployment(action=request.action)).removeprefix("stack ")
 
 
 def signal_request(opening: CallFrame.Open) -> SignalRequest | None:
@@ -140,7 +149,10 @@ def changed_services(change: Change, response: Any) -> dict[str, str] | None:
     """Add the services in a response. Return None if the response shows that nothing happened."""
     if isinstance(response, StartDeploymentResponse) and not response.HasField("deployment"):
         return None
-    if isinstance(response, api.RemoveServiceResponse):
+    if isinstance(response, api.RemoveServiceResponse) or (
+        isinstance(response, StartDeploymentResponse)
+        and response.deployment.action == Deployment.REMOVAL
+    ):
         return {}  # no command shows the entries of a removed service
     if isinstance(response, api.CreateServiceResponse):
         return {response.service.id: response.service.spec.annotations.name}

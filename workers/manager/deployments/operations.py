@@ -1,6 +1,6 @@
 """Plan the deployments that stop, start or restart stacks, services and replicas."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from swarmd import api
@@ -59,9 +59,13 @@ def plan(tx: ReadTx, request: StartOperationRequest, deployment: Deployment) -> 
             member.step = max((item.step for item in deployment.members), default=0)
             parts[member.name] = member
     deployment.members.extend(parts.values())
-    names = [*stacks, *map(name_of, named), *parts]
-    deployment.subject = " ".join(names) if len(names) <= _MAX_NAMES else f"{len(names)} programs"
     involved = (service_writes.get_service(tx, item.service_id) for item in deployment.members)
+    describe(deployment, [*stacks, *map(name_of, named), *parts], involved)
+
+
+def describe(deployment: Deployment, names: Sequence[str], involved: Iterable[api.Service]) -> None:
+    """Set the subject of an operation, and the stacks whose roles apply to it."""
+    deployment.subject = " ".join(names) if len(names) <= _MAX_NAMES else f"{len(names)} programs"
     deployment.scope[:] = sorted({stack_history.stack_of(item.spec) for item in involved})
 
 

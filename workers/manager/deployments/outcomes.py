@@ -33,6 +33,12 @@ def apply(
         _end(tx, deployment, deployment.ending, now, rng)
     elif isinstance(decision, tracking.Fail):
         fail(tx, deployment, decision, now, rng)
+    elif isinstance(decision, tracking.Succeed) and deployment.action == Deployment.REMOVAL:
+        deployment.warnings.extend(decision.warnings[:_MAX_WARNINGS])
+        for error in decision.leftovers[:_MAX_WARNINGS]:
+            deployment.failures.add(message=error)
+            deployment.cause = deployment.cause or error
+        _enter(tx, deployment, Deployment.FAILED if deployment.cause else Deployment.SUCCEEDED, now)
     elif isinstance(decision, tracking.Succeed):
         deployment.warnings.extend(decision.warnings[:_MAX_WARNINGS])
         if deployment.members and deployment.action not in deployments.OPERATIONS:
@@ -84,6 +90,9 @@ def fail(
         _end(tx, deployment, Deployment.FAILED, now, rng)
         return
     deployment.cause = failure.cause
+    if deployment.action == Deployment.REMOVAL and not failure.is_interrupted:
+        deployment.detached, deployment.timeout_seconds = True, 0  # it removes the rest at once
+        return
     # A rollback would undo the other client's change.
     if failure.is_interrupted or not (
         deployment.rollback_on_failure and deployment.checkpoint.revision
@@ -133,6 +142,9 @@ def _restore_checkpoint(tx: WriteTx, deployment: Deployment, now: float, rng: Ra
     )
     members = {member.name: member for member in earlier if not member.pending}
     members |= {item.name: item for item in restored if item.change or item.name not in members}
+    for member in deployment.members:
+        if member.name in members:
+            members[member.name].down[:] = member.down
     del deployment.rollback_members[:]
     deployment.rollback_members.extend(members.values())
     deployment.restored = deployment.checkpoint.revision

@@ -1,7 +1,7 @@
 """The transaction that begins a deployment."""
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Final
@@ -11,10 +11,12 @@ from swarmd.api import services, times
 from swarmd.api.lifecycle import dependencies, manual_changes, stopping, switching
 from swarmd.api.networking import domains
 from swarmd.api.protos.deployments_pb2 import (
+    AwaitChangesRequest,
     Deployment,
     StartDeploymentRequest,
     StartDeploymentResponse,
     StartOperationRequest,
+    StartRemovalRequest,
 )
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
 from swarmd.api.releases import canaries, deployments, payload_versions
@@ -22,7 +24,17 @@ from swarmd.api.runtime import replica_data
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.control import domain_checks, env_formats, names, payloads, restore
-from workers.manager.deployments import changes, operations, outcomes, rotation_checks, statuses
+from workers.manager.deployments import (
+    changes,
+    excuses,
+    operations,
+    outcomes,
+    removals,
+    rotation_checks,
+    service_changes,
+    statuses,
+)
+from workers.manager.deployments.rollbacks import Rollback
 from workers.manager.history import recording, secret_rotation, service_history, stack_history
 from workers.manager.orchestrators import manual_starts
 from workers.manager.placement import unfinished_updates
@@ -32,7 +44,7 @@ _RETAINED_PER_SUBJECT: Final = 10
 _RETAINED: Final = 200
 _UNLISTED_SECONDS: Final = 120.0  # lets the client of an operation reconnect and read its outcome
 _MAX_PATH_CHARS: Final = 4096
-_UNSUCCESSFUL: Final = (Deployment.FAILED, Deployment.CANCELLED, Deployment.ROLLED_BACK)
+Operation = StartOperationRequest | AwaitChangesRequest | StartRemovalRequest
 
 
 class Blocked(Exception):  # noqa: N818 - not an error
@@ -45,9 +57,16 @@ class Blocked(Exception):  # noqa: N818 - not an error
 def history_of(tx: ReadTx, lock: str = "") -> list[Deployment]:
     """Return the deployments that have a lock, or any lock, oldest first."""
     matching = (
-        item for item in tx.deployments.find() if (lock in item.locks if lock else item.locks)
+        item for item in tx.deployments.find() if (lock in _locks(item) if lock else _locks(item))
     )
     return sorted(matching, key=lambda item: item.sequence)
+
+
+def _locks(deployment: Deployment) -> Sequence[str]:
+    """Return the locks that others wait for. An active removal has them without waiting itself."""
+    if deployment.action == Deployment.REMOVAL and deployments.is_active(deployment):
+        return [deployments.stack_lock(stack) for stack in deployment.scope if stack]
+    return deployment.locks
 
 
 def confirm_current(tx: WriteTx, stack: str, now: float) -> StackHistory:
@@ -76,7 +95,7 @@ class Plan:
     request: StartDeploymentRequest
     now: float
     rng: Random
-    operation: StartOperationRequest | None = None
+    operation: Operation | None = None
     deployment: Deployment = field(default_factory=Deployment)
     specs: dict[str, api.ServiceSpec] = field(default_factory=dict)
 
@@ -100,7 +119,11 @@ class Plan:
             timeout_seconds=request.timeout_seconds,
             detached=request.detached,
         )
-        if kind := rotation_checks.KINDS.get(request.action):
+        if isinstance(self.operation, AwaitChangesRequest):
+            service_changes.plan(tx, self.operation, deployment, self.now)
+        elif isinstance(self.operation, StartRemovalRequest):
+            removals.plan(tx, self.operation, deployment)
+        elif kind := rotation_checks.KINDS.get(request.action):
             self._plan_rotation(kind)
         elif request.action in deployments.OPERATIONS:
             whole_stack = StartOperationRequest(action=request.action, stacks=[request.subject])
@@ -108,7 +131,9 @@ class Plan:
         else:
             self._lock([deployments.stack_lock(request.subject)])
             (self._plan_deploy if request.action == Deployment.DEPLOY else self._roll_back)()
-        changes.apply_pending(tx, deployment, self.specs, self.now, self.rng)
+        # A repeated removal first waits for the services that are still stopping.
+        if request.action != Deployment.REMOVAL or all(item.pending for item in deployment.members):
+            changes.apply_pending(tx, deployment, self.specs, self.now, self.rng)
         if request.directory and request.action == Deployment.DEPLOY:
             self._record_directory()
         tx.deployments.create(deployment)
@@ -130,7 +155,7 @@ class Plan:
     def _lock(self, locks: Iterable[str]) -> None:
         self.deployment.locks[:] = sorted(set(locks))
         for other in filter(deployments.is_active, history_of(self.tx)):
-            if set(other.locks).intersection(self.deployment.locks):
+            if set(_locks(other)).intersection(self.deployment.locks):
                 raise Blocked(StartDeploymentResponse(other=other))
 
     def _running_migrations(self) -> set[str]:
@@ -167,8 +192,10 @@ class Plan:
         deployment.warnings.extend(notes)
         self._select_env_formats(existing)
         self._check_data(list(existing.values()))
+        working = self._last_working(existing) if existing else None
+        if working is not None:
+            self._take_checkpoint(working, existing)
         if existing:
-            self._take_checkpoint(existing)
             outcomes.mark_attempt(tx, request.subject, failed=False)
         if request.prune:  # this comes first, because it releases ports
             for name in sorted(existing.keys() - self.specs.keys()):
@@ -184,6 +211,11 @@ class Plan:
                 deployment.members.add(
                     name=name, change=Deployment.CREATE, pending=True, declared=declared
                 )
+        has_failed = bool(earlier) and earlier[-1].state in (
+            Deployment.FAILED,
+            Deployment.CANCELLED,
+        )
+        excuses.limit(deployment.members, working or StackRevision(), follows_failure=has_failed)
         deployment.rollback_on_failure = request.rollback_on_failure
         self._protect(self._running_migrations())
 
@@ -227,15 +259,23 @@ class Plan:
             change = Deployment.RETRY
         self.specs[name] = spec
         self._add(service, change)
+        if change in excuses.UNCHANGED or not unfinished_updates.replaces_tasks(
+            self.tx, service, spec
+        ):
+            down = excuses.find_down(self.tx, service, self.now, self.now)
+            self.deployment.members[-1].down[:] = down
 
-    def _take_checkpoint(self, existing: dict[str, api.Service]) -> None:
+    def _last_working(self, existing: dict[str, api.Service]) -> StackRevision | None:
+        """Return the release to keep after a failure. It has no canary that the deployment ends."""
         history = confirm_current(self.tx, self.request.subject, self.now)
-        checkpoint, target = (
-            self.deployment.checkpoint,
-            stack_history.last_working(history.revisions),
+        changed = (existing[name] for name in self._changed_names(existing))
+        trials = stack_history.canary_numbers(self.tx, history, changed)
+        return stack_history.last_working(
+            [item for item in history.revisions if item.number not in trials]
         )
-        if target is None:
-            return
+
+    def _take_checkpoint(self, target: StackRevision, existing: dict[str, api.Service]) -> None:
+        checkpoint = self.deployment.checkpoint
         if problem := restore.find_stack_problem(self.tx, target, {}):
             if self.request.rollback_on_failure:
                 self.deployment.warnings.append(
@@ -259,65 +299,11 @@ class Plan:
     def _changed_names(self, existing: dict[str, api.Service]) -> list[str]:
         return [name for name, item in existing.items() if self.specs.get(name) != item.spec]
 
-    def _last_failed(self, history: StackHistory) -> Deployment | None:
-        """Return the stack's latest deployment if it failed and the stack has not changed since."""
-        earlier = history_of(self.tx, deployments.stack_lock(history.name))
-        if not earlier or earlier[-1].state not in _UNSUCCESSFUL:
-            return None
-        last = earlier[-1]
-        is_current = last.revision == history.revisions[-1].number
-        # The checkpoint may have turned out to be a failure since the deployment began.
-        usable = (item.number for item in history.revisions if not stack_history.has_failed(item))
-        return last if is_current and last.checkpoint.revision in usable else None
-
-    def _before_rotations(self, history: StackHistory) -> int:
-        """Return the default target of a rollback, which does not undo a successful rotation."""
-        releases = StackHistory(name=history.name, revisions=history.revisions)
-        for revision in reversed(history.revisions[1:]):
-            author = self.tx.deployments.get(revision.note.origin.client)
-            is_rotation = author is not None and author.action == Deployment.UPDATE_SECRET
-            if not is_rotation or stack_history.has_failed(revision):
-                break
-            del releases.revisions[-1]
-        return restore.choose_revision(releases, 0).number
-
     def _roll_back(self) -> None:
-        tx, deployment = self.tx, self.deployment
-        history = restore.read_stack(tx, deployment.subject, self.now)
-        # A failed deployment may have made no revision, so the one before it would be too old.
-        failed = None if self.request.revision else self._last_failed(history)
-        number = self.request.revision if failed is None else failed.checkpoint.revision
-        current = history.revisions[-1]
-        follows_failure = current.after_failure and not self.request.revision
-        if (
-            follows_failure
-            and not stack_history.has_failed(current)
-            and (failed is None or failed.state == Deployment.ROLLED_BACK)
-        ):
-            deployment.restored = current.number
-            deployment.warnings.append(deployments.describe_kept(history.name, history.revisions))
-            return
-        revision = restore.choose_revision(history, number or self._before_rotations(history))
-        if stack_history.has_failed(revision):
-            outcome = "failed" if revision.outcome == StackRevision.FAILED else "was interrupted"
-            deployment.warnings.append(f"the deployment of revision {revision.number} {outcome}")
-        target = Deployment.Checkpoint(revision=revision.number)
-        if failed is not None and failed.state != Deployment.ROLLED_BACK:
-            target.stopped[:] = failed.checkpoint.stopped
         migrations = self._running_migrations()
-        note = changes.new_note(deployment, RevisionNote.STACK_ROLLBACK, self.now)
-        before = stack_history.list_services(tx, history.name)
-        deployment.members.extend(changes.restore_stack(tx, history, target, note, self.rng))
-        restored = (item.spec for item in stack_history.list_services(tx, history.name))
-        DataChanges(tx, restored, before, deployment.origin, is_pruned=True).report(deployment)
-        deployment.restored = revision.number
-        outcomes.report_secrets(tx, deployment, revision)
-        outcomes.mark_attempt(tx, deployment.subject, failed=follows_failure)
-        for member in (member for member in deployment.members if not member.change):
-            service = tx.services.get(member.service_id)
-            if service is not None and changes.needs_retry(tx, service, self.now):
-                self.specs[member.name] = switching.forced(service.spec)
-                member.change, member.pending = Deployment.RETRY, True
+        earlier = history_of(self.tx, self.deployment.locks[0])
+        rollback = Rollback(self.tx, self.deployment, self.now, self.rng)
+        self.specs = rollback.plan(self.request.revision, earlier)
         self._protect(migrations)
 
     def _plan_rotation(self, kind: str) -> None:

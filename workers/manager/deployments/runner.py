@@ -12,10 +12,11 @@ from swarmd.api.display import unclean_stops
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import deployments
 from swarmd.clock import Clock
-from swarmd.errors import SwarmError
+from swarmd.errors import Status, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import AnyChange, Select, Store, Updated, WriteTx
 from workers.manager.deployments import outcomes, tracking
+from workers.manager.deployments.removals import RemoveObject
 from workers.manager.log_tails import SubscribeLogs, read_tail
 from workers.manager.orchestrators.loop import MonotonicLoop
 from workers.manager.write_retry import is_store_failure
@@ -37,11 +38,17 @@ class DeploymentRunner(MonotonicLoop):
     """
 
     def __init__(
-        self, store: Store, clock: Clock, rng: Random, subscribe_logs: SubscribeLogs | None = None
+        self,
+        store: Store,
+        clock: Clock,
+        rng: Random,
+        remove_object: RemoveObject,
+        subscribe_logs: SubscribeLogs | None = None,
     ) -> None:
         super().__init__(store, clock, rng)
+        self._remove_object = remove_object
         self._subscribe_logs = subscribe_logs
-        self._trackers: dict[str, tuple[Deployment.State.ValueType, tracking.Tracker]] = {}
+        self._trackers: dict[str, tuple[object, tracking.Tracker]] = {}
         self._watched: dict[str, tuple[set[str], float]] = {}
         """The service IDs of each deployment, and the earliest time of its next check."""
         self._stops: dict[str, tuple[set[str], unclean_stops.Collector]] = {}
@@ -94,11 +101,12 @@ class DeploymentRunner(MonotonicLoop):
     async def _check(self, deployment: Deployment) -> None:
         now, monotonic = self.clock.now(), self.clock.monotonic()
         age = max(0.0, now - times.seconds(deployment.since))
-        state, tracker = self._trackers.get(deployment.id, (None, None))
-        if tracker is None or state != deployment.state:
+        phase = deployment.state, deployment.detached, deployment.timeout_seconds
+        known, tracker = self._trackers.get(deployment.id, (None, None))
+        if tracker is None or known != phase:
             timeout = deployment.timeout_seconds
             tracker = tracking.Tracker(monotonic + timeout - age if timeout else None)
-            self._trackers[deployment.id] = deployment.state, tracker
+            self._trackers[deployment.id] = phase, tracker
         decision = (
             tracking.Continue()
             if deployment.ending
@@ -111,16 +119,33 @@ class DeploymentRunner(MonotonicLoop):
         self._watched[deployment.id] = {member.service_id for member in members}, earliest
         due = min(tracker.monitor_ends_at, monotonic + _MAX_INTERVAL_SECONDS)
         self.deadlines.set(deployment.id, max(earliest, min(due, tracker.deadline or due)))
-        if deployment.action in deployments.OPERATIONS:
+        if deployment.scope:
             new = self._watched[deployment.id][0], unclean_stops.Collector()
             _, stops = self._stops.setdefault(deployment.id, new)
             if isinstance(decision, tracking.Succeed):
                 decision = tracking.Succeed([*decision.warnings, *stops.warnings()])
+        if isinstance(decision, tracking.Succeed) and deployment.objects:
+            decision = await self._remove_objects(deployment, decision)
         if decision is None:
             return
         if isinstance(decision, tracking.Fail):
             await asyncio.gather(*map(self._add_output, decision.failures))
         await self._commit(deployment, decision)
+
+    async def _remove_objects(
+        self, removal: Deployment, success: tracking.Succeed
+    ) -> tracking.Succeed | None:
+        """Remove a stack's other objects. Return None if the next check has to try again."""
+        leftovers = []
+        for item in removal.objects:
+            try:
+                await self._remove_object(item.kind, item.id)
+            except SwarmError as error:
+                if is_store_failure(error):
+                    return None
+                if error.status is not Status.NOT_FOUND:
+                    leftovers.append(f"failed to remove {item.kind} {item.name}: {error}")
+        return tracking.Succeed(success.warnings, leftovers)
 
     async def _commit(self, seen: Deployment, decision: tracking.Decision) -> None:
         def change(tx: WriteTx, error: str = "") -> Deployment | SwarmError | None:

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import math
 import re
+from collections.abc import Iterable, Iterator
 from functools import partial
 from itertools import islice
 from random import Random
@@ -27,11 +28,12 @@ from swarmd.errors import (
 from swarmd.store import ReadTx, Select, Store, WatchOverflowError, WriteTx, by
 from workers.manager.control import domain_checks, service_writes
 from workers.manager.control.handlers import Context
-from workers.manager.deployments import changes, outcomes, plans, tracking
-from workers.manager.deployments.statuses import get_status
+from workers.manager.deployments import changes, excuses, outcomes, plans, tracking
+from workers.manager.deployments.statuses import Status, get_status
 from workers.manager.write_retry import is_store_failure
 
 _ID: Final = re.compile(r"[0-9a-z]{25}")
+_CHANGE_KIND: Final = "deployment.change"
 _MIN_WAIT_SECONDS: Final = 0.5
 _MAX_WAIT_SECONDS: Final = 3.0
 _WAIT_SECONDS_PER_REPLICA: Final = 0.005
@@ -49,8 +51,7 @@ class DeploymentsApi(DeploymentsServicer):
     async def StartDeployment(
         self, request: messages.StartDeploymentRequest, context: Context
     ) -> messages.StartDeploymentResponse:
-        is_known = request.action in Deployment.Action.values()
-        if not (request.subject and is_known) or request.action == Deployment.RESTART:
+        if not (request.subject and Deployment.DEPLOY <= request.action < Deployment.RESTART):
             raise InvalidArgumentError("a deployment needs a known action and a subject")
         # A large deployment takes several transactions, which must not depend on the client.
         return await asyncio.shield(self._start(request, context))
@@ -63,10 +64,32 @@ class DeploymentsApi(DeploymentsServicer):
         actions = deployments.OPERATIONS if has_targets else (Deployment.START,)
         if request.action not in actions or has_targets == request.HasField("spec"):
             raise InvalidArgumentError("an operation needs an action, and either targets or a spec")
-        if hosts := _outdated_managers(self._store.view(), deployments.OPERATION_KIND):
-            raise UnimplementedError(f"this needs swarmd 0.6.0 on every manager: upgrade {hosts}")
+        return await self._operate(request.action, request, context, deployments.OPERATION_KIND)
+
+    async def AwaitChanges(
+        self, request: messages.AwaitChangesRequest, context: Context
+    ) -> messages.StartDeploymentResponse:
+        return await self._operate(Deployment.SERVICE_CHANGE, request, context, _CHANGE_KIND)
+
+    async def StartRemoval(
+        self, request: messages.StartRemovalRequest, context: Context
+    ) -> messages.StartDeploymentResponse:
+        return await self._operate(Deployment.REMOVAL, request, context, _CHANGE_KIND)
+
+    async def _operate(
+        self,
+        action: Deployment.Action.ValueType,
+        request: plans.Operation,
+        context: Context,
+        kind: str,
+    ) -> messages.StartDeploymentResponse:
+        """Start an operation, if every manager could continue it as the next leader."""
+        if hosts := _outdated_managers(self._store.view(), kind):
+            raise UnimplementedError(
+                f"this needs swarmd {kinds.SINCE[kind]} on every manager: upgrade {hosts}"
+            )
         general = messages.StartDeploymentRequest(
-            id=request.id, action=request.action, timeout_seconds=request.timeout_seconds
+            id=request.id, action=action, timeout_seconds=request.timeout_seconds
         )
         return await asyncio.shield(self._start(general, context, request))
 
@@ -74,7 +97,7 @@ class DeploymentsApi(DeploymentsServicer):
         self,
         request: messages.StartDeploymentRequest,
         context: Context,
-        operation: messages.StartOperationRequest | None = None,
+        operation: plans.Operation | None = None,
     ) -> messages.StartDeploymentResponse:
         if not _ID.fullmatch(request.id):
             raise InvalidArgumentError("a deployment's ID must have 25 digits or lowercase letters")
@@ -159,8 +182,15 @@ class DeploymentsApi(DeploymentsServicer):
         tx = self._store.view()
         if (deployment := tx.deployments.get(request.id)) is None:
             raise NotFoundError("deployment", request.id)
-        progress = _describe_progress(tx, deployment) if is_known(deployment) else []
-        return messages.GetDeploymentResponse(deployment=deployment, progress=progress)
+        shown: Iterable[Status] = ()
+        if is_known(deployment):
+            shown = islice(_unfinished(tx, deployment), _MAX_PROGRESS)
+        elif deployment.action == Deployment.SERVICE_CHANGE and not deployments.is_active(
+            deployment
+        ):
+            named = (member for member in deployment.members if member.is_named)
+            shown = filter(None, (get_status(tx, deployment, member) for member in named))
+        return messages.GetDeploymentResponse(deployment=deployment, progress=map(_describe, shown))
 
     async def ListDeployments(
         self, request: messages.ListDeploymentsRequest, context: Context
@@ -189,8 +219,8 @@ class DeploymentsApi(DeploymentsServicer):
 
         def fail_if_blocked(tx: WriteTx) -> Deployment:
             deployment, now = tx.deployments.copy(request.id), self._clock.now()
-            is_active = deployments.is_active(deployment)
-            if not (failure := is_active and tracking.find_detached_block(tx, deployment, now)):
+            failure = tracking.find_block(tx, deployment, now, for_rollback=request.for_rollback)
+            if failure is None:
                 return deployment
             outcomes.fail(tx, deployment, failure, now, self._rng)
             return tx.deployments.update(deployment)
@@ -216,29 +246,28 @@ def _progress_interval(tx: ReadTx, deployment: Deployment) -> float:
     return min(max(_MIN_WAIT_SECONDS, replicas * _WAIT_SECONDS_PER_REPLICA), _MAX_WAIT_SECONDS)
 
 
-def _describe_progress(
-    tx: ReadTx, deployment: Deployment
-) -> list[messages.GetDeploymentResponse.Progress]:
-    members = sorted(deployments.current_members(deployment), key=lambda item: not item.change)
-    statuses = ((member, get_status(tx, deployment, member)) for member in members)
-    unfinished = (
-        status
-        for member, status in statuses
-        if status is not None
-        and status.progress.verdict is not Verdict.FAILED
-        and not status.progress.is_final
-        and (member.change or status.progress.verdict is Verdict.WAITING)
+def _unfinished(tx: ReadTx, deployment: Deployment) -> Iterator[Status]:
+    for member in sorted(deployments.current_members(deployment), key=lambda item: not item.change):
+        if excuses.is_bystander(deployment, member):
+            continue
+        status = get_status(tx, deployment, member)
+        if (
+            status is not None
+            and status.progress.verdict is not Verdict.FAILED
+            and not status.progress.is_final
+            and (member.change or status.progress.verdict is Verdict.WAITING)
+        ):
+            yield status
+
+
+def _describe(status: Status) -> messages.GetDeploymentResponse.Progress:
+    return messages.GetDeploymentResponse.Progress(
+        service=status.service,
+        is_converged=status.progress.verdict is Verdict.CONVERGED,
+        converged=status.progress.converged,
+        desired=status.progress.desired,
+        updated=status.progress.updated,
+        goal=status.progress.goal,
+        states=status.progress.states,
+        reasons=status.progress.reasons,
     )
-    return [
-        messages.GetDeploymentResponse.Progress(
-            service=status.service,
-            is_converged=status.progress.verdict is Verdict.CONVERGED,
-            converged=status.progress.converged,
-            desired=status.progress.desired,
-            updated=status.progress.updated,
-            goal=status.progress.goal,
-            states=status.progress.states,
-            reasons=status.progress.reasons,
-        )
-        for status in islice(unfinished, _MAX_PROGRESS)
-    ]

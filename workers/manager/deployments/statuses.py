@@ -4,24 +4,24 @@ import copy
 import dataclasses
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
-from functools import cached_property
 from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import breakers, dependencies, stopping
+from swarmd.api.lifecycle import breakers, dependencies, moves, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.api.protos.revisions_pb2 import StackRevision
 from swarmd.api.releases import canaries, reports, verdicts
 from swarmd.api.releases.payload_versions import superseded_warnings
 from swarmd.api.releases.verdicts import Progress, Verdict
 from swarmd.api.replicas import failures
+from swarmd.api.replicas.slots import Facts
+from swarmd.api.replicas.state import WORKING
+from swarmd.api.replicas.summary import Summary
 from swarmd.store import ReadTx, by
 from workers.manager import slots
 from workers.manager.deployments import replicas
-from workers.manager.history import stack_history
 from workers.manager.orchestrators import manual_starts, start_order
 from workers.manager.placement import dirty, fit, outages
 
@@ -51,42 +51,6 @@ class Status:
         return awaits_restart or (task is not None and tasks.is_terminal(task))
 
 
-@dataclass(frozen=True)
-class Outage:
-    """Keeps the services that a deployment leaves alone from failing it while a node is unwell."""
-
-    tx: ReadTx
-    deployment: Deployment
-
-    def excuse(self, member: Deployment.Member, status: Status) -> Status:
-        """Return a warning in place of the status of such a service, if it has not converged."""
-        known = StackRevision.Member(service_id=member.service_id, revision=member.revision)
-        if (
-            status.progress.verdict is Verdict.CONVERGED
-            or member.change not in (Deployment.NONE, Deployment.RETRY)
-            or not self._hosts
-            or self._working.members.get(member.name) != known
-            or (member.change and not status.has_error)
-        ):
-            return status
-        reason = "; ".join(status.progress.reasons) or "it is not running"
-        warning = (
-            f"{member.name} is unchanged and was not waited for: {reason}; check {self._hosts}"
-        )
-        return Status(status.service, Progress(Verdict.CONVERGED, 0, 0, is_final=True), warning)
-
-    @cached_property
-    def _hosts(self) -> str:
-        names = sorted(hostname_of(self.tx, node.id) for node in outages.unwell_nodes(self.tx))
-        return ", ".join(names[:_MAX_HOSTS])
-
-    @cached_property
-    def _working(self) -> StackRevision:
-        history = stack_history.read(self.tx, self.deployment.subject).revisions
-        number = self.deployment.checkpoint.revision
-        return next((item for item in history if item.number == number), StackRevision())
-
-
 def is_working(tx: ReadTx, service: api.Service, now: float) -> bool:
     """Return whether the service has run with its current spec for the monitor period."""
     if stopping.is_stopped(service.spec):
@@ -109,6 +73,8 @@ def has_stayed_up(tx: ReadTx, status: Status, now: float) -> bool:
 def get_status(tx: ReadTx, deployment: Deployment, member: Deployment.Member) -> Status | None:
     """Return the progress of a service, or None if the deployment does not wait for it."""
     service = tx.services.get(member.service_id)
+    if deployment.action == Deployment.REMOVAL and not member.pending:
+        return _evaluate_removal(tx, member, is_detached=deployment.detached)
     if service is None or member.pending or member.change == Deployment.REMOVE:
         return None
     if deployment.action in (Deployment.START, Deployment.RESTART) and not member.change:
@@ -117,25 +83,44 @@ def get_status(tx: ReadTx, deployment: Deployment, member: Deployment.Member) ->
         return _evaluate_stop(tx, service, member)
     if member.HasField("replica"):
         return Status(service, replicas.evaluate(tx, member, service), headline="failed to start")
+    return _evaluate_change(tx, deployment, member, service)
+
+
+def _evaluate_change(
+    tx: ReadTx, deployment: Deployment, member: Deployment.Member, service: api.Service
+) -> Status:
     if member.change == Deployment.RESTART_SERVICE:
-        return _evaluate_restart(tx, service, times.seconds(deployment.since))
-    is_update = deployment.state == Deployment.RUNNING and member.change in (
-        Deployment.UPDATE,
-        Deployment.RETRY,
-    )
-    # An unchanged service may still have to complete the update of an earlier deployment.
-    is_update |= (
-        deployment.state == Deployment.RUNNING
-        and deployment.action == Deployment.DEPLOY
-        and service.spec_version.index != member.spec_version
-    )
-    return _evaluate(
+        return _evaluate_restart(tx, service, member, times.seconds(deployment.since))
+    status = _evaluate(
         tx,
         service,
         times.seconds(deployment.since),
-        is_rollback=not is_update,
-        ignores_pause=member.change == Deployment.START_SERVICE,
+        is_rollback=not _is_update(deployment, member, service),
+        ignores_pause=member.change in (Deployment.START_SERVICE, Deployment.SCALE),
+        # An unchanged service is excused as a whole, unless another one needs it.
+        down=() if member.change in (Deployment.NONE, Deployment.RETRY) else member.down,
     )
+    is_scaling = member.change in (Deployment.UPDATE, Deployment.SCALE)
+    if is_scaling and status.progress.verdict is Verdict.CONVERGED:
+        own = tx.tasks.find(by.service(service.id))
+        surplus = [task for task in own if task.desired_state == api.TaskState.REMOVE]
+        if (
+            exits := _evaluate_exits(tx, service, surplus)
+        ).progress.verdict is not Verdict.CONVERGED:
+            return exits
+    return status
+
+
+def _is_update(deployment: Deployment, member: Deployment.Member, service: api.Service) -> bool:
+    """Return whether it is a failure if the service has rolled itself back."""
+    if deployment.state == Deployment.ROLLING_BACK:
+        return False
+    # An unchanged service may still have to complete the update of an earlier deployment.
+    has_other_spec = service.spec_version.index != member.spec_version
+    if deployment.action == Deployment.SERVICE_CHANGE:
+        return member.change == Deployment.UPDATE or has_other_spec
+    is_changed = member.change in (Deployment.UPDATE, Deployment.RETRY)
+    return is_changed or (deployment.action == Deployment.DEPLOY and has_other_spec)
 
 
 def cannot_progress(tx: ReadTx, status: Status, ignored: Collection[str], now: float) -> bool:
@@ -156,15 +141,35 @@ def cannot_progress(tx: ReadTx, status: Status, ignored: Collection[str], now: f
     return False
 
 
+def only_fails(tx: ReadTx, service: api.Service, now: float) -> bool:
+    """Return whether the current release has failed on each replica that has tried it."""
+    own = tx.tasks.find(by.service(service.id))
+    new = [task for task in own if task.spec_version == service.spec_version]
+    failed = {moves.slot_of(task) for task in new if failures.has_failed(task)}
+    monitor = defaults.monitor(service.spec.update)
+    return bool(failed) and all(
+        moves.slot_of(task) in failed and now - tasks.since(task) < monitor
+        for task in filter(tasks.is_serving, new)
+    )
+
+
 def _evaluate(
-    tx: ReadTx, stored: api.Service, since: float, *, is_rollback: bool, ignores_pause: bool = False
+    tx: ReadTx,
+    stored: api.Service,
+    since: float,
+    *,
+    is_rollback: bool,
+    ignores_pause: bool = False,
+    down: Collection[str] = (),
 ) -> Status:
     service, current = canaries.as_update(stored), tx.tasks.find(by.service(stored.id))
     warning = ""
     if ignores_pause and services.update_paused(service):
-        # A stopped service has no replicas that its paused update has reached.
-        view, current = verdicts.without_slots(service, current, ())
+        keys = [int(key) if services.is_replicated(service) else key for key in down]
+        view, current = verdicts.without_slots(service, current, keys)
         service, warning = view, reports.describe_pause(service, view)
+    elif down and not services.is_job(service):
+        service, current, warning = _without_down(service, current, down)
     if exited := {
         task.id
         for task in current
@@ -176,6 +181,7 @@ def _evaluate(
             f"{name} has exited and is not restarted: `swarmctl service start {name}` starts it"
         )
     absent = outages.absent_slots(tx, service)
+    absent = {slot: node for slot, node in absent.items() if str(slot) not in down}
     # A new release has to run somewhere to count as working. A restored one has done so before.
     is_restored = services.rolling_back(service) or services.rollback_ended(service)
     if absent and (is_restored or len(absent) < service.spec.replicated.replicas):
@@ -213,11 +219,30 @@ def _evaluate(
         warning = "; ".join((warning, *superseded_warnings(working, tx.secrets.find())))
     elif not stored.HasField("update_status") and _awaits_update(tx, stored, current):
         progress = dataclasses.replace(progress, verdict=Verdict.WAITING, is_final=False)
-    elif services.is_per_node(service) and not progress.desired and not progress.is_final:
+    elif services.is_per_node(service) and not (progress.desired or progress.is_final or down):
         warning = f"{service.spec.annotations.name} has no tasks yet: no available node is suitable"
     return Status(
         service, progress, warning or reports.describe_unreachable_port(service, progress)
     )
+
+
+def _without_down(
+    service: api.Service, current: list[api.Task], down: Collection[str]
+) -> tuple[api.Service, list[api.Task], str]:
+    """Return a service and its tasks without some replicas, and a warning if one is still down."""
+    keys, view = set(down), copy.deepcopy(service)
+    ignored = [
+        item for item in Summary(Facts(service, current)).replicas if str(item.slot.key) in keys
+    ]
+    if services.is_replicated(service):
+        view.spec.replicated.replicas -= min(len(ignored), service.spec.replicated.replicas)
+    warnings = [
+        f"{item.name} is unchanged and was not waited for: {item.reason or item.state}"
+        for item in ignored
+        if item.state not in WORKING
+    ]
+    others = [task for task in current if str(moves.slot_of(task)) not in keys]
+    return view, others, "; ".join(warnings[:_MAX_HOSTS])
 
 
 def _as_completed(task: api.Task) -> api.Task:
@@ -239,9 +264,11 @@ def _awaits_update(tx: ReadTx, service: api.Service, current: Iterable[api.Task]
     return False
 
 
-def _evaluate_restart(tx: ReadTx, service: api.Service, since: float) -> Status:
+def _evaluate_restart(
+    tx: ReadTx, service: api.Service, member: Deployment.Member, since: float
+) -> Status:
     if runs.has_schedule(service):
-        return Status(service, _evaluate_run(tx, service), headline="the run failed")
+        return Status(service, _evaluate_run(tx, service, member.run), headline="the run failed")
     status = _evaluate(tx, service, since, is_rollback=False)
     progress = status.progress
     if progress.desired and verdicts.awaits_restart(service, tx.tasks.find(by.service(service.id))):
@@ -249,7 +276,10 @@ def _evaluate_restart(tx: ReadTx, service: api.Service, since: float) -> Status:
     return dataclasses.replace(status, progress=progress, headline="failed to restart")
 
 
-def _evaluate_run(tx: ReadTx, service: api.Service) -> Progress:
+def _evaluate_run(tx: ReadTx, service: api.Service, awaited: int) -> Progress:
+    if awaited and awaited != services.job_iteration(service):
+        reason = f"run {awaited} was replaced by a newer run"
+        return Progress(Verdict.FAILED, 0, 1, reasons=(reason,), is_final=True)
     if runs.is_running(service):
         return Progress(Verdict.WAITING, 0, 1, goal="complete")
     if not runs.has_failed(service):
@@ -268,6 +298,23 @@ def _evaluate_stop(tx: ReadTx, service: api.Service, member: Deployment.Member) 
         warning = f"another client has started {member.name} again"
     if not stopping.is_stopped(service.spec):
         current = [task for task in current if not tasks.is_wanted_job(task)]
+    return _evaluate_exits(tx, service, current, warning)
+
+
+def _evaluate_removal(tx: ReadTx, member: Deployment.Member, *, is_detached: bool) -> Status:
+    current = tx.tasks.find(by.service(member.service_id))
+    annotations = current[0].service_annotations if current else api.Annotations(name=member.name)
+    service = api.Service(id=member.service_id, spec=api.ServiceSpec(annotations=annotations))
+    # Until the orchestrators have reacted, a task can still start, and its networks are in use.
+    if count := sum(task.desired_state < api.TaskState.REMOVE for task in current):
+        return Status(service, Progress(Verdict.WAITING, 0, count, goal="stopped"))
+    return _evaluate_exits(tx, service, [] if is_detached else current)
+
+
+def _evaluate_exits(
+    tx: ReadTx, service: api.Service, current: Iterable[api.Task], warning: str = ""
+) -> Status:
+    """Wait until none of the tasks runs on a node that can be reached."""
     remaining = [task for task in current if task.status.state <= api.TaskState.RUNNING]
     if count := sum(start_order.may_be_running(tx, task) for task in remaining):
         return Status(service, Progress(Verdict.WAITING, 0, count, goal="stopped"))

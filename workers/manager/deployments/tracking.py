@@ -17,15 +17,14 @@ from swarmd.api.releases import deployments, reports
 from swarmd.api.releases.verdicts import Verdict
 from swarmd.api.replicas import failures as task_failures
 from swarmd.store import ReadTx
-from workers.manager.deployments import changes
+from workers.manager.deployments import changes, excuses, removals
 from workers.manager.deployments.status_cache import StatusCache
 from workers.manager.deployments.statuses import (
-    Outage,
     Status,
     cannot_progress,
-    get_status,
     has_stayed_up,
     hostname_of,
+    only_fails,
 )
 from workers.manager.history import service_history
 from workers.manager.orchestrators import start_order
@@ -35,7 +34,7 @@ BLOCKED_SECONDS: Final = 600.0
 """A deployment fails if a task reports for this long why it cannot start."""
 _UNSTORED_SECONDS: Final = 60.0
 _ORCHESTRATOR_SECONDS: Final = 2.0  # the time allowed for creating a global service's tasks
-_DETACHED_BLOCKED_SECONDS: Final = 10.0
+_GIVE_WAY_SECONDS: Final = 10.0
 _MAX_FAILURES: Final = 10
 _MAX_MESSAGE_CHARS: Final = 1_000
 
@@ -48,6 +47,8 @@ class Continue:
 @dataclass(frozen=True, slots=True)
 class Succeed:
     warnings: Sequence[str] = ()
+    leftovers: Sequence[str] = ()
+    """The errors of the secrets, configs and networks that a removal had to keep."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,48 +64,71 @@ Decision = Continue | Succeed | Fail
 
 def find_interference(tx: ReadTx, deployment: Deployment) -> Fail | None:
     """Return a failure if another client has changed one of the deployment's services."""
-    has_lock = bool(deployment.locks)
-    if deployment.action == Deployment.STOP and not has_lock:
+    if deployment.action == Deployment.REMOVAL:
+        if not (name := removals.find_redeployed(tx, deployment)):
+            return None
+        cause = f"another client has deployed {name}, so nothing else was removed"
+        return Fail(cause, is_interrupted=True)
+    if deployment.action == Deployment.STOP and not deployment.locks:
         return None  # a deployment may have been waiting for this stop
     members = deployments.current_members(deployment)
-    return next(filter(None, (_find_change(tx, item, has_lock=has_lock) for item in members)), None)
+    return next(filter(None, (_find_change(tx, deployment, item) for item in members)), None)
 
 
-def _find_change(tx: ReadTx, member: Member, *, has_lock: bool) -> Fail | None:
+def _find_change(tx: ReadTx, deployment: Deployment, member: Member) -> Fail | None:
+    is_bystander = excuses.is_bystander(deployment, member)
     if member.change == Deployment.REMOVE or not member.service_id:
+        return None
+    if is_bystander and not deployment.locks:
         return None
     service = tx.services.get(member.service_id)
     if service is None:
         return Fail(f"another client removed {member.name}", is_interrupted=True)
-    if has_lock and service.spec_version.index != member.spec_version:
+    judges_release = deployment.locks or (
+        deployment.action == Deployment.SERVICE_CHANGE and member.change != Deployment.SCALE
+    )
+    if judges_release and service.spec_version.index != member.spec_version:
         last = service_history.read(tx, service)[-1]
         if last.number != member.revision and last.note.cause != RevisionNote.AUTOMATIC_ROLLBACK:
             author = last.note.origin.author or "another client"
             return Fail(f"{author} changed {member.name}", is_interrupted=True)
-    if not member.pending and stopping.is_stopped(service.spec) != member.stopped:
+    is_left_alone = is_bystander or (deployment.action == Deployment.DEPLOY and not member.change)
+    has_switched = not member.pending and stopping.is_stopped(service.spec) != member.stopped
+    if has_switched and not is_left_alone:
         return Fail(f"another client {'started' if member.stopped else 'stopped'} {member.name}")
     return None
 
 
-def find_detached_block(tx: ReadTx, deployment: Deployment, now: float) -> Fail | None:
-    """Return a failure if nobody waits for the deployment, and its tasks cannot start.
+def find_block(
+    tx: ReadTx, deployment: Deployment, now: float, *, for_rollback: bool
+) -> Fail | None:
+    """Return a failure if the deployment makes no progress, and has to give way to the next one.
 
-    Such a deployment must not hold up the next one, which usually corrects the cause.
+    Every deployment gives way to a rollback. One that nobody waits for also gives way to another
+    deployment, which usually corrects the cause.
     """
-    is_recent = abs(now - times.seconds(deployment.since)) < _DETACHED_BLOCKED_SECONDS
-    if not deployment.detached or deployment.rollback_on_failure or is_recent or deployment.ending:
+    if deployment.state != Deployment.RUNNING or deployment.ending or not deployment.locks:
+        return None
+    if not for_rollback and (not deployment.detached or deployment.rollback_on_failure):
         return None
     waiting = {
         member.name: status
-        for member in deployment.members
-        if (status := get_status(tx, deployment, member)) is not None
-        and status.progress.verdict is Verdict.WAITING
+        for member, status in excuses.apply(tx, deployment, StatusCache().read(tx, deployment, 0))
+        if status.progress.verdict is Verdict.WAITING
     }
-    if not waiting or not _are_stuck(tx, waiting, {}):
+    delay = f"no progress while {'a rollback' if for_rollback else 'another deployment'} waited"
+    if for_rollback:
+        if changes.running_migrations(tx, deployment.subject):
+            return None
+        if failing := [item for item in waiting.values() if only_fails(tx, item.service, now)]:
+            return _failure([_describe_wait(tx, status, delay) for status in failing])
+    is_recent = abs(now - times.seconds(deployment.since)) < _GIVE_WAY_SECONDS
+    blocked = {
+        name: item for name, item in waiting.items() if cannot_progress(tx, item, waiting, now)
+    }
+    if is_recent or not blocked or not _are_stuck(tx, waiting, blocked):
         return None
-    delay = "no progress while another deployment waited"
-    blocked = (status for status in waiting.values() if status.has_error)
-    return _failure([_describe_wait(tx, status, delay) for status in blocked])
+    return _failure([_describe_wait(tx, status, delay) for status in blocked.values()])
 
 
 @dataclass(slots=True)
@@ -185,9 +209,9 @@ class Tracker:
     ) -> tuple[dict[str, Status], dict[str, Status], dict[str, Status]]:
         """Return all services, those that have failed, and those that have yet to converge."""
         statuses, failed, waiting = {}, {}, {}
-        outage = Outage(tx, deployment)
-        for member, own in self.statuses.read(tx, deployment, self._monotonic):
-            status = statuses[member.name] = outage.excuse(member, own)
+        current = self.statuses.read(tx, deployment, self._monotonic)
+        for member, status in excuses.apply(tx, deployment, current):
+            statuses[member.name] = status
             verdict = self._confirm(tx, member, status, now)
             if verdict is Verdict.CONVERGED:
                 self._converged.add(member.name)  # a later restart does not delay the others
@@ -245,7 +269,7 @@ def _starts_despite(tx: ReadTx, pending: Sequence[Member], failed: Collection[st
 
 
 def _has_steps(deployment: Deployment) -> bool:
-    return deployment.action in deployments.OPERATIONS
+    return deployment.action in (*deployments.OPERATIONS, Deployment.REMOVAL)
 
 
 def _are_stuck(tx: ReadTx, waiting: dict[str, Status], failed: dict[str, Status]) -> bool:
@@ -299,7 +323,7 @@ def _describe_failures(tx: ReadTx, status: Status) -> Iterator[Deployment.Failur
         first := task_failures.first(task)
     ):  # a retry may only fail on what that left behind
         text = f"its first attempt{task_failures.describe(first.err)}"
-        yield _new_failure(name, text, first.task_id * first.has_output)
+        yield _new_failure(name, text, first.task_id if first.has_output else "")
 
 
 def _describe_wait(tx: ReadTx, status: Status, delay: str) -> Deployment.Failure:
@@ -309,4 +333,6 @@ def _describe_wait(tx: ReadTx, status: Status, delay: str) -> Deployment.Failure
         or dependencies.describe_unmet(start_order.unmet_dependencies(tx, service))
         or reports.summarize(service, progress)
     )
-    return _new_failure(service.spec.annotations.name, f"{delay}: {reason}")
+    failure = _new_failure(service.spec.annotations.name, f"{delay}: {reason}")
+    failure.delay = delay
+    return failure

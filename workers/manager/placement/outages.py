@@ -3,22 +3,10 @@
 from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.lifecycle import moves
-from swarmd.api.scheduling import node_problems
 from swarmd.store import ReadTx, by
 from workers.manager import slots
 from workers.manager.placement import affinity, fit
 from workers.manager.slots import Slot
-
-
-def unwell_nodes(tx: ReadTx) -> list[api.Node]:
-    """Return the nodes that are down, drained, degraded or short of disk space."""
-    return [
-        node
-        for node in tx.nodes.find()
-        if not nodes.can_keep_tasks(node)
-        or node_problems.is_degraded(node)
-        or node_problems.ProblemKind.DISK_SPACE in node_problems.of(node)
-    ]
 
 
 def awaited_node(tx: ReadTx, slot: Slot) -> api.Node | None:

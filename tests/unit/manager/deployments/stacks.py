@@ -58,6 +58,9 @@ class Stacks(Releases):
         self.behaviour = self._behave
         self._runner, self._ids = None, Random(4)
 
+    def ignore_stop(self, name):
+        self.ignores_stop.update(task.id for task in self.running(self.service(name)))
+
     def _behave(self, task):
         key = task.service_annotations.name, version_of(task.spec)
         self.started.add(key)
@@ -70,7 +73,7 @@ class Stacks(Releases):
 
     async def start_leader(self):
         await super().start_leader()
-        runner = DeploymentRunner(self.store, self.clock, Random(5))
+        runner = DeploymentRunner(self.store, self.clock, Random(5), self.control.remove_object)
         self._runner = asyncio.create_task(runner.run())
 
     async def stop(self):
@@ -105,6 +108,25 @@ class Stacks(Releases):
 
     async def run(self, *specs, **fields):
         return await self.finish(await self.begin(*specs, **fields))
+
+    async def begin_wait(self, kind, name="web", service=None, **fields):
+        """Start the operation with which a `service` command follows its change."""
+        service = service or self.service(name)
+        request = messages.AwaitChangesRequest(id=ids.new_id(self._ids), **fields)
+        request.changes.add(service=service, kind=kind, time=service.meta.updated_at)
+        return (await self.deployments.AwaitChanges(request, client())).deployment
+
+    async def begin_update(self, new, kind=Deployment.UPDATE, **fields):
+        request = self._request(self.service(new.annotations.name), new)
+        service = (await self.control.UpdateService(request, client())).service
+        await self.settle()
+        return await self.begin_wait(kind, service=service, **fields)
+
+    async def begin_removal(self, **fields):
+        request = messages.StartRemovalRequest(id=ids.new_id(self._ids), stacks=["shop"], **fields)
+        response = await self.deployments.StartRemoval(request, client())
+        await self.settle()
+        return response.deployment
 
     async def cancel(self, deployment, **fields):
         request = messages.CancelDeploymentRequest(id=deployment.id, **fields)

@@ -1,0 +1,103 @@
+"""A rollback gets out of a canary, a deployment that only fails, and a paused rollback."""
+
+import pytest
+
+from swarmd.api import services
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.revisions_pb2 import RestoreServiceRequest
+from swarmd.api.releases import rollbacks
+from swarmd.errors import FailedPreconditionError
+from tests.unit.manager.deployments.stacks import member, migration
+from tests.unit.manager.history.releases import client
+
+ROLLBACK = {"action": Deployment.ROLLBACK}
+ONE_BY_ONE = {"parallelism": 1, "delay": {"seconds": 10}}
+
+
+def web(version, **fields):
+    return member("web", version, replicas=3, **fields)
+
+
+async def start_canaries(plane, *versions):
+    for version in (1, 2):
+        await plane.run(web(version), member("worker", version))
+    for version in versions:
+        await plane.canary(web(version))
+        await plane.wait(70)
+
+
+@pytest.mark.parametrize("versions", [[3], [3, 4]])
+@pytest.mark.parametrize("is_refused", [False, True])
+async def test_rollback_ends_a_canary_and_changes_nothing_else(plane, versions, is_refused):
+    await start_canaries(plane, *versions)
+    if is_refused:
+        with pytest.raises(FailedPreconditionError):
+            await plane.begin(web(5), member("worker", 5))
+    for _ in range(2):
+        assert Deployment.SUCCEEDED == (await plane.run(**ROLLBACK)).state
+        assert ([2, 2, 2], [2]) == (plane.versions(), plane.versions("worker"))
+
+
+async def test_rollback_of_a_later_deployment_also_ends_the_canary(plane):
+    await start_canaries(plane, 3)
+    await plane.run(web(3), member("worker", 3))
+    await plane.run(**ROLLBACK)
+    assert ([2, 2, 2], [2]) == (plane.versions(), plane.versions("worker"))
+
+
+async def test_automatic_rollback_does_not_promote_a_canary(plane):
+    await start_canaries(plane, 3)
+    plane.broken.add(("worker", 3))
+    result = await plane.run(web(2), member("worker", 3), rollback_on_failure=True)
+    assert (Deployment.ROLLED_BACK, [2, 2, 2]) == (result.state, plane.versions())
+
+
+async def test_service_does_not_return_to_an_earlier_canary(plane):
+    await start_canaries(plane, 3, 4)
+    assert 2 == rollbacks.choose(plane.service(), (await plane.history()).revisions).number
+
+
+@pytest.mark.parametrize(
+    ("broken", "slow", "gives_way"),
+    [({("web", 2)}, set(), True), ({("web", 2)}, {("migrate", 2)}, False), (set(), set(), False)],
+)
+async def test_deployment_gives_way_if_its_release_only_fails(plane, broken, slow, gives_way):
+    update = {"parallelism": 1, "delay": {"seconds": 300}, "failure_action": "CONTINUE"}
+    await plane.run(migration(1), web(1))
+    plane.broken, plane.slow = broken, slow
+    deployment = await plane.begin(migration(2), web(2, update=update))
+    await plane.wait(15)
+    await plane.cancel(deployment, only_if_blocked=True, for_rollback=True)
+    assert (Deployment.FAILED if gives_way else Deployment.RUNNING) == plane.get(deployment).state
+    if gives_way:
+        assert Deployment.SUCCEEDED == (await plane.run(**ROLLBACK)).state
+        assert [1, 1, 1] == plane.versions()
+
+
+async def roll_back_stack(plane):
+    return await plane.run(**ROLLBACK)
+
+
+async def roll_back_service(plane):
+    service = plane.service()
+    target = rollbacks.choose(service, (await plane.history()).revisions)
+    request = RestoreServiceRequest(service_id=service.id, number=target.number)
+    await plane.api.RestoreService(request, client())
+    return await plane.finish(await plane.begin_wait(Deployment.RESTORE))
+
+
+@pytest.mark.parametrize("first", [roll_back_stack, roll_back_service])
+@pytest.mark.parametrize("again", [roll_back_stack, roll_back_service])
+@pytest.mark.parametrize("failures", [1, 2])
+async def test_repeating_a_paused_rollback_finishes_it(plane, first, again, failures):
+    for version in (1, 2):
+        await plane.run(web(version, rollback=ONE_BY_ONE, update=ONE_BY_ONE))
+    plane.broken.add(("web", 1))
+    for _ in range(failures):
+        assert Deployment.FAILED == (await first(plane)).state
+        await plane.wait(20)
+        assert services.update_paused(plane.service())
+        assert [2, 2] == plane.versions()
+    plane.broken.clear()
+    result = await again(plane)
+    assert (Deployment.SUCCEEDED, [1, 1, 1]) == (result.state, plane.versions()), result.cause

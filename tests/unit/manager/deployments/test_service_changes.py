@@ -1,0 +1,78 @@
+"""The leader decides the outcome of the `service` commands."""
+
+import pytest
+
+from swarmd.api import labels, services
+from swarmd.api.lifecycle import switching
+from swarmd.api.protos.deployments_pb2 import Deployment
+from tests.unit.manager.deployments.stacks import member, migration, release
+
+AFTER_DB = {labels.DEPENDS_ON: "db=healthy"}
+
+
+async def test_update_behind_a_failed_migration_fails_at_once(plane):
+    await plane.run(*release(1))
+    plane.broken.add(("migrate", 2))
+    await plane.apply(migration(2))
+    result = await plane.finish(await plane.begin_update(release(2)[1]), 10)
+    assert (Deployment.FAILED, "migrate") == (result.state, result.failures[0].service)
+    assert [1, 1] == plane.versions()
+
+
+async def test_update_waits_for_a_running_migration_across_a_leader_change(plane):
+    await plane.run(*release(1))
+    plane.slow.add(("migrate", 2))
+    await plane.apply(migration(2))
+    operation = await plane.begin_update(release(2)[1])
+    await plane.start_leader()
+    await plane.connect("a")
+    assert Deployment.RUNNING == (await plane.finish(operation, 30)).state
+    plane.slow.clear()
+    assert Deployment.SUCCEEDED == (await plane.finish(operation)).state
+    assert [2, 2] == plane.versions()
+
+
+async def test_restart_does_not_need_its_dependency(plane):
+    await plane.run(member("db", 1), member("web", 1, AFTER_DB))
+    plane.broken.add(("db", 1))
+    await plane.wait(20)
+    result = await plane.finish(await plane.begin_update(switching.forced(plane.service().spec)))
+    assert Deployment.SUCCEEDED == result.state
+
+
+async def test_timeout_leaves_the_update_running(plane):
+    await plane.run(member("web", 1, replicas=2))
+    slow = member("web", 2, replicas=2, update={"parallelism": 1, "delay": {"seconds": 20}})
+    result = await plane.finish(await plane.begin_update(slow, timeout_seconds=3))
+    assert "not converged after 3 s" == result.failures[0].delay
+    assert services.update_in_progress(plane.service())
+
+
+@pytest.mark.parametrize("is_early", [False, True])
+async def test_update_that_another_client_replaces_has_not_succeeded(plane, is_early):
+    await plane.run(member("web", 1))
+    await plane.apply(member("web", 2))
+    own = plane.service()
+    if is_early:
+        await plane.apply(member("web", 3))
+    operation = await plane.begin_wait(Deployment.UPDATE, service=own)
+    await plane.apply(member("web", 3))
+    result = await plane.finish(operation)
+    assert Deployment.FAILED == result.state
+    assert result.cause.endswith("changed web")
+
+
+async def test_update_that_has_rolled_itself_back_before_the_wait_has_failed(plane):
+    await plane.run(member("web", 1))
+    plane.broken.add(("web", 2))
+    operation = await plane.begin_update(member("web", 2, update={"failure_action": "ROLLBACK"}))
+    assert "update failed and was rolled back" in (await plane.finish(operation)).cause
+
+
+async def test_scaling_down_waits_until_the_replicas_have_exited(plane):
+    await plane.run(member("web", 1))
+    plane.ignore_stop("web")
+    operation = await plane.begin_update(member("web", 1, replicas=0), Deployment.SCALE)
+    assert Deployment.RUNNING == (await plane.finish(operation, 20)).state
+    plane.ignores_stop.clear()
+    assert Deployment.SUCCEEDED == (await plane.finish(operation)).state

@@ -1,0 +1,125 @@
+"""Judge an operation by what it changes: whatever else was already down causes only a warning."""
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from swarmd import api
+from swarmd.api import tasks
+from swarmd.api.lifecycle import dependencies
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.revisions_pb2 import StackRevision
+from swarmd.api.releases import canaries
+from swarmd.api.releases.verdicts import Progress, Verdict
+from swarmd.api.replicas.slots import Facts, Slot
+from swarmd.api.replicas.state import PROBLEMS, State
+from swarmd.api.replicas.summary import Summary
+from swarmd.store import ReadTx, by
+from workers.manager.deployments.statuses import Status
+from workers.manager.orchestrators import start_order
+from workers.manager.placement import dirty, unfinished_updates
+
+Member = Deployment.Member
+UNCHANGED: Final = (Deployment.NONE, Deployment.RETRY)
+
+
+def find_down(tx: ReadTx, service: api.Service, changed_at: float, now: float) -> list[str]:
+    """Return the replicas that are down, and that the last change neither added nor replaces."""
+    wait = dependencies.describe_unmet(start_order.unmet_dependencies(tx, service))
+    facts = Facts(
+        service,
+        tx.tasks.find(by.service(service.id)),
+        {n.id: n for n in tx.nodes.find()},
+        now,
+        wait=wait,
+    )
+    return [
+        str(replica.slot.key)
+        for replica in Summary(facts).replicas
+        if (replica.state in PROBLEMS or replica.state is State.BACKOFF or replica.exits.crashes)
+        and _is_kept(tx, service, replica.slot, changed_at)
+    ]
+
+
+def _is_kept(tx: ReadTx, service: api.Service, slot: Slot, changed_at: float) -> bool:
+    if not (earlier := [task for task in slot.history if tasks.created(task) < changed_at]):
+        return False
+    task = earlier[-1]
+    is_outdated = dirty.is_dirty(service, task, tx.nodes.get(task.node_id))
+    return not is_outdated or canaries.excludes(service, task)
+
+
+def limit(members: Sequence[Member], working: StackRevision, *, follows_failure: bool) -> None:
+    """Withdraw the excuses with which a failed deployment would succeed if it were repeated."""
+    has_changes = any(member.change not in UNCHANGED for member in members)
+    for member in members:
+        known = StackRevision.Member(service_id=member.service_id, revision=member.revision)
+        is_retry = follows_failure or member.change == Deployment.RETRY
+        if working.members.get(member.name) != known or (is_retry and not has_changes):
+            del member.down[:]
+
+
+def is_bystander(deployment: Deployment, member: Member) -> bool:
+    """Return whether the service matters only while a changed one waits for it."""
+    if deployment.action == Deployment.SERVICE_CHANGE:
+        return not member.is_named
+    return bool(member.down) and member.change in UNCHANGED
+
+
+def apply(
+    tx: ReadTx, deployment: Deployment, statuses: list[tuple[Member, Status]]
+) -> list[tuple[Member, Status]]:
+    """Replace the status of each bystander that would delay or fail the operation."""
+    excused = {
+        member.name
+        for member, status in statuses
+        if is_bystander(deployment, member) and not _is_retrying(member, status)
+    }
+    if not excused:
+        return statuses
+    excused -= _needed(
+        tx, (item.service for member, item in statuses if member.name not in excused)
+    )
+    return [
+        (member, _excuse(tx, member, status) if member.name in excused else status)
+        for member, status in statuses
+    ]
+
+
+def _is_retrying(member: Member, status: Status) -> bool:
+    is_starting = status.progress.verdict is Verdict.WAITING and not status.has_error
+    return member.change == Deployment.RETRY and is_starting and not status.has_failed_task
+
+
+def _excuse(tx: ReadTx, member: Member, status: Status) -> Status:
+    warning = status.warning
+    if status.progress.verdict is not Verdict.CONVERGED:
+        reason = (
+            "; ".join(status.progress.reasons)
+            or dependencies.describe_unmet(start_order.unmet_dependencies(tx, status.service))
+            or "it is not running"
+        )
+        warning = f"{member.name} is unchanged and was not waited for: {reason}"
+    return Status(status.service, Progress(Verdict.CONVERGED, 0, 0, is_final=True), warning)
+
+
+def _needed(tx: ReadTx, dependents: Iterable[api.Service]) -> set[str]:
+    """Return the names of the services that hold back one of these, directly or not."""
+    needed, queue = set[str](), list(dependents)
+    while queue:
+        for name in _holding_back(tx, queue.pop()) - needed:
+            needed.add(name)
+            queue += tx.services.find(by.name(name))
+    return needed
+
+
+def _holding_back(tx: ReadTx, service: api.Service) -> set[str]:
+    if not (unmet := set(start_order.unmet_dependencies(tx, service))):
+        return unmet
+    if not start_order.may_update(tx, service, unfinished_updates.outdated(tx, service)):
+        return unmet
+    return unmet.intersection(
+        name
+        for task in tx.tasks.find(by.service(service.id))
+        if task.desired_state == api.TaskState.READY
+        for name in start_order.blocking_dependencies(tx, service, task)
+    )

@@ -1,0 +1,140 @@
+"""Plan the rollback of a stack."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from random import Random
+from typing import Final
+
+from swarmd import api
+from swarmd.api.lifecycle import switching
+from swarmd.api.protos.deployments_pb2 import (
+    Deployment,
+)
+from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
+from swarmd.api.releases import canaries, deployments, revisions
+from swarmd.store import WriteTx
+from workers.manager.control import restore, service_writes
+from workers.manager.deployments import changes, excuses, outcomes
+from workers.manager.history import stack_history
+from workers.manager.placement.data_changes import DataChanges
+
+_UNSUCCESSFUL: Final = (Deployment.FAILED, Deployment.CANCELLED, Deployment.ROLLED_BACK)
+
+
+@dataclass(slots=True)
+class Rollback:
+    """The first transaction of a rollback."""
+
+    tx: WriteTx
+    deployment: Deployment
+    now: float
+    rng: Random
+
+    def plan(self, requested: int, earlier: Sequence[Deployment]) -> dict[str, api.ServiceSpec]:
+        """Restore a revision, or choose one for 0. Return the specs that retry failed services."""
+        tx, deployment = self.tx, self.deployment
+        history = restore.read_stack(tx, deployment.subject, self.now)
+        # A failed deployment may have made no revision, so the one before it would be too old.
+        failed = None if requested else _last_failed(history, earlier)
+        current = history.revisions[-1]
+        follows_failure = current.after_failure and not requested
+        if (
+            follows_failure
+            and not stack_history.has_failed(current)
+            and (failed is None or failed.state == Deployment.ROLLED_BACK)
+        ):
+            deployment.restored = self._before_canaries(history, current.number)
+            if not self._end_canaries():
+                kept = deployments.describe_kept(history.name, history.revisions)
+                deployment.warnings.append(kept)
+        else:
+            number = requested if failed is None else failed.checkpoint.revision
+            number = self._before_canaries(history, number or self._before_rotations(history))
+            self._restore(history, restore.choose_revision(history, number), failed)
+            self._end_canaries()
+        if not requested:  # if this rollback fails, the next one has the same target
+            deployment.checkpoint.revision = deployment.restored
+        outcomes.mark_attempt(tx, deployment.subject, failed=follows_failure)
+        return self._plan_members()
+
+    def _before_rotations(self, history: StackHistory) -> int:
+        """Return the default target of a rollback, which does not undo a successful rotation."""
+        releases = StackHistory(name=history.name, revisions=history.revisions)
+        for revision in reversed(history.revisions[1:]):
+            author = self.tx.deployments.get(revision.note.origin.client)
+            is_rotation = author is not None and author.action == Deployment.UPDATE_SECRET
+            if not is_rotation or stack_history.has_failed(revision):
+                break
+            del releases.revisions[-1]
+        return restore.choose_revision(releases, 0).number
+
+    def _before_canaries(self, history: StackHistory, number: int) -> int:
+        """Return the given revision, or the one before it if it only started a current canary."""
+        trials = stack_history.canary_numbers(self.tx, history, self._services())
+        known = {revision.number for revision in history.revisions}
+        while number in trials and number - 1 in known:
+            number -= 1
+        return number
+
+    def _restore(
+        self, history: StackHistory, revision: StackRevision, failed: Deployment | None
+    ) -> None:
+        tx, deployment = self.tx, self.deployment
+        if stack_history.has_failed(revision):
+            outcome = "failed" if revision.outcome == StackRevision.FAILED else "was interrupted"
+            deployment.warnings.append(f"the deployment of revision {revision.number} {outcome}")
+        target = Deployment.Checkpoint(revision=revision.number)
+        if failed is not None and failed.state != Deployment.ROLLED_BACK:
+            target.stopped[:] = failed.checkpoint.stopped
+        deployment.restored, before = revision.number, self._services()
+        deployment.members.extend(
+            changes.restore_stack(tx, history, target, self._note(), self.rng)
+        )
+        restored = (item.spec for item in self._services())
+        DataChanges(tx, restored, before, deployment.origin, is_pruned=True).report(deployment)
+        outcomes.report_secrets(tx, deployment, revision)
+
+    def _end_canaries(self) -> bool:
+        """Give each canary the release of the other replicas, and return whether there was one."""
+        active = list(filter(canaries.is_active, self._services()))
+        members = {member.service_id: member for member in self.deployment.members}
+        for service in active:
+            spec = revisions.with_scale_of(service.previous_spec, service.spec)
+            restored = service_writes.restore(
+                self.tx, service.id, spec, service.previous_spec_version, self._note()
+            )
+            member = members.get(service.id) or self.deployment.members.add()
+            member.change = Deployment.RESTORE
+            changes.observe(self.tx, member, restored)
+        return bool(active)
+
+    def _plan_members(self) -> dict[str, api.ServiceSpec]:
+        specs = {}
+        for member in self.deployment.members:
+            if (service := self.tx.services.get(member.service_id)) is None:
+                continue
+            if member.change:
+                member.down[:] = excuses.find_down(self.tx, service, self.now, self.now)
+            elif changes.needs_retry(self.tx, service, self.now):
+                specs[member.name] = switching.forced(service.spec)
+                member.change, member.pending = Deployment.RETRY, True
+        return specs
+
+    def _services(self) -> list[api.Service]:
+        return stack_history.list_services(self.tx, self.deployment.subject)
+
+    def _note(self) -> RevisionNote:
+        note = changes.new_note(self.deployment, RevisionNote.STACK_ROLLBACK, self.now)
+        note.restored = self.deployment.restored
+        return note
+
+
+def _last_failed(history: StackHistory, earlier: Sequence[Deployment]) -> Deployment | None:
+    """Return the stack's latest deployment if it failed and the stack has not changed since."""
+    if not earlier or earlier[-1].state not in _UNSUCCESSFUL:
+        return None
+    last = earlier[-1]
+    is_current = last.revision == history.revisions[-1].number
+    # The checkpoint may have turned out to be a failure since the deployment began.
+    usable = (item.number for item in history.revisions if not stack_history.has_failed(item))
+    return last if is_current and last.checkpoint.revision in usable else None
