@@ -25,8 +25,13 @@ from swarmd.errors import (
     UnimplementedError,
 )
 from swarmd.rpc.limits import MAX_DEPLOYMENT_BYTES
-from swarmd.rpc.lists import get_status_name
+from swarmd.rpc.lists import get_status_name, if_supported
 
+Operation = (
+    messages.StartOperationRequest | messages.AwaitChangesRequest | messages.StartRemovalRequest
+)
+NO_LIMIT_SECONDS: Final = 1e9
+_ID_LENGTH: Final = 25
 _POLL_SECONDS: Final = 0.5
 
 
@@ -58,6 +63,8 @@ async def resolve_deployment(control: Control, name_or_id: str) -> Deployment:
         or [item for item in stored if item.subject == name_or_id][-1:]
         or [item for item in stored if name_or_id and item.id.startswith(name_or_id)]
     )
+    if not matches and len(name_or_id) == _ID_LENGTH:  # an operation without a lock is not listed
+        matches = [Deployment(id=name_or_id)]
     if not matches:
         raise NotFoundError("deployment", name_or_id)
     if len(matches) > 1:
@@ -90,6 +97,17 @@ async def call(control: Control, method: str, request: Any) -> Any:
         await asyncio.sleep(_POLL_SECONDS)
 
 
+async def start_operation(
+    control: Control, request: Operation, timeout_seconds: float | None
+) -> Deployment | None:
+    """Start an operation on the leader. Return None if `ctl.swarmkit` has to stand in for it."""
+    request.id = ids.new_id(SystemRandom())
+    request.timeout_seconds = min(timeout_seconds or 0, NO_LIMIT_SECONDS)
+    method = request.DESCRIPTOR.name.removesuffix("Request")
+    response = await if_supported(call(control, method, request))
+    return None if response is None else response.deployment
+
+
 class Starter:
     """Starts one deployment, after waiting for whatever is in its way."""
 
@@ -110,7 +128,7 @@ class Starter:
             earlier = await list_deployments(self._control, request.subject)
             if prepare is not None and needs_specs:
                 if earlier and deployments.is_active(earlier[-1]):
-                    await self._wait_for(earlier[-1])
+                    await self._wait_for(earlier[-1], request)
                     continue
                 request.after = earlier[-1].sequence if earlier else 0
                 await prepare(request)
@@ -126,7 +144,7 @@ class Starter:
                 return deployment
             needs_specs = response.HasField("other")
             if needs_specs:
-                await self._wait_for(response.other)
+                await self._wait_for(response.other, request)
             else:
                 name = response.migration
                 self._announce(
@@ -134,14 +152,19 @@ class Starter:
                 )
                 await asyncio.sleep(_POLL_SECONDS)
 
-    async def _wait_for(self, other: Deployment) -> None:
+    async def _wait_for(self, other: Deployment, own: StartDeploymentRequest) -> None:
+        is_rollback = own.action == Deployment.ROLLBACK and deployments.stacks(other) == [
+            own.subject
+        ]
         obstacle = (
             f"the {deployments.title(other)} that {other.origin.author or 'another client'} started"
             f" {format_age(other.meta.created_at)} is still running"
         )
         while deployments.is_active(other):
-            if other.detached:
-                probe = messages.CancelDeploymentRequest(id=other.id, only_if_blocked=True)
+            if other.detached or is_rollback:
+                probe = messages.CancelDeploymentRequest(
+                    id=other.id, only_if_blocked=True, for_rollback=is_rollback
+                )
                 other = (await call(self._control, "CancelDeployment", probe)).deployment
                 if not deployments.is_active(other):
                     return

@@ -1,17 +1,21 @@
-"""Wait for a manager after a stream's connection was lost."""
+"""Wait for a manager after the connection was lost."""
 
+import contextlib
 import time
-from typing import Final
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeVar
 
 import click
 
 from swarmd import api
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.connection_errors import ReconnectError, is_disconnected
+from swarmd.errors import SwarmError
 
 RECONNECT_SECONDS: Final = 60.0
 """How long a command that follows a stream or a deployment waits for a manager."""
 _POLL_SECONDS: Final = 0.5
+_T = TypeVar("_T")
 
 
 async def wait_for_manager(control: Control, error: Exception) -> None:
@@ -35,3 +39,19 @@ async def wait_for_manager(control: Control, error: Exception) -> None:
         else:
             return
     raise ReconnectError(f"no manager has responded for {RECONNECT_SECONDS:g} s") from error
+
+
+async def reconnecting(control: Control, read: Callable[[], Awaitable[_T]]) -> _T:
+    """Make a call that is safe to repeat, across a restart of the manager."""
+    while True:
+        try:
+            return await read()
+        except Exception as error:  # noqa: BLE001 - raised again unless the connection was lost
+            await wait_for_manager(control, error)
+
+
+def optional() -> contextlib.AbstractContextManager[None]:
+    """Skip advice that cannot be fetched, so that it never changes the exit status of a change."""
+    from grpc import aio  # noqa: PLC0415 - deferred for startup time
+
+    return contextlib.suppress(aio.AioRpcError, SwarmError)

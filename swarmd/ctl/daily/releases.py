@@ -10,15 +10,15 @@ from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.programs import read_names
 from swarmd.ctl.commands.service.releases import roll_back_service
+from swarmd.ctl.commands.service.waiting import wait_for
 from swarmd.ctl.commands.stack.releases import roll_back_stack
 from swarmd.ctl.json_client import complete_names, names_argument
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.ctl.rollout.options import Options
-from swarmd.ctl.stacks.removal import list_stack, remove_objects
+from swarmd.ctl.stacks.removal import remove
 from swarmd.ctl.supervisord import detection
-from swarmd.ctl.swarmkit.converge import converge
-from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.errors import ExitStatus, FailedPreconditionError, InvalidArgumentError
 from swarmd.rpc import rollbacks
 
 
@@ -57,10 +57,11 @@ async def rollback(
         return await roll_back_stack(control, match.name, revision or 0, options)
     if revision is None:
         await _require_earlier_release(control, match.services[0])
-    if not (target := await roll_back_service(control, match.services[0], revision)):
-        echo_wrapped(f"Nothing to roll back: {match.name} is unchanged")
-        return 0
-    status = await converge(control, [match.services[0].id], timeout_seconds, is_rollback=True)
+    target, changes = await roll_back_service(control, match.services[0], revision)
+    status = await wait_for(control, changes, Options(timeout_seconds=timeout_seconds))
+    if not target:
+        echo_wrapped(f"Nothing to roll back: {match.name} is unchanged", err=bool(status))
+        return status
     outcome = "Did not finish rolling back" if status else "Rolled back"
     echo_wrapped(f"{outcome} {match.name} to {target}", err=bool(status))
     return status
@@ -78,12 +79,11 @@ async def rm(control: Control, names: tuple[str, ...], timeout_seconds: float | 
     """
     known = await read_names(control)
     matches = [_whole(known.resolve(name, exact=True), "removed") for name in dict.fromkeys(names)]
-    objects = {"service": {name_of(item): item for match in matches for item in match.services}}
-    for stack in (match.name for match in matches if match.is_stack):
-        for kind, by_name in (await list_stack(control, stack)).items():
-            objects.setdefault(kind, {}).update(by_name)
-    report = click.echo if len(objects) > 1 else lambda _: None
-    status = await remove_objects(control, objects, report, timeout_seconds, detach=False)
+    stacks = [match.name for match in matches if match.is_stack]
+    services = [match.services[0] for match in matches if not match.is_stack]
+    options = Options(quiet=not stacks, timeout_seconds=timeout_seconds)
+    if (status := await remove(control, stacks, services, options)) == ExitStatus.INTERRUPTED:
+        return status
     subject = words.listed([match.name for match in matches])
     echo_wrapped(
         f"{'Did not finish removing' if status else 'Removed'} {subject}", err=bool(status)
@@ -103,5 +103,6 @@ def _whole(match: Match, action: str) -> Match:
 async def _require_earlier_release(control: Control, service: api.Service) -> None:
     """Refuse to undo only a restart, a stop or a change of scale, as Docker's rollback would."""
     target = await rollbacks.find_target(control.releases, service)
-    if revisions.is_same(target.spec, service.spec) and not target.nothing_to_undo:
+    is_same = target.is_previous and revisions.is_same(target.spec, service.spec)
+    if is_same and not target.nothing_to_undo:
         raise FailedPreconditionError(f"{name_of(service)} has no earlier release to roll back to")

@@ -14,14 +14,14 @@ from swarmd.api.networking import listening
 from swarmd.api.protos.explain_pb2 import ExplainServiceRequest, NodeVerdict, Placement
 from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.releases import canaries
-from swarmd.api.releases.reports import describe_failure, summarize
+from swarmd.api.releases.reports import summarize
 from swarmd.api.releases.verdicts import Progress
 from swarmd.api.replicas import failures
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.placement_keys import unmet
 from swarmd.concurrency import time_limit
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.resolve import NameCache, list_all, list_tasks
+from swarmd.ctl.client.resolve import list_all, list_tasks
 from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.views.explanations import problem_lines
@@ -113,20 +113,11 @@ def _describe_nodes(hosts: list[str], detail: str) -> str:
     return f"{names}: {detail}"
 
 
-async def explain_failure(control: Control, service: api.Service, progress: Progress) -> list[str]:
-    """Return lines with the failure, the failed task's last output and suggested commands."""
-    task = progress.failed_task
-    name = service.spec.annotations.name
-    hostname = ""
-    if task and services.is_per_node(service):
-        hostname = (await NameCache(control).by_id("node")).get(task.node_id, task.node_id)
-    lines = [f"{name}: {describe_failure(service, progress, hostname)}"]
-    if task and failures.has_output(task):
-        lines += [f"  | {line}" for line in await fetch_log_tail(control, task.id)]
-    if task and (first := failures.first(task)):
-        lines += await _with_output(
-            control, f"{name}: its first attempt{failures.describe(first.err)}", first
-        )
+async def describe_recovery(
+    control: Control, service: api.Service, progress: Progress
+) -> list[str]:
+    """Return lines with what still runs after a failure, and with suggested commands."""
+    lines = []
     if services.update_paused(service) and (old := await _count_old_replicas(control, service)):
         still = "still runs" if old == 1 else "still run"
         lines.append(
@@ -155,11 +146,11 @@ async def describe_failures(control: Control, state: ServiceState) -> list[str]:
             name = f"{state.name}.{failure.slot}" if failure.slot else state.name
             age = format_age(times.timestamp(failure.at))
             headline = f"{title} failure: {name}{failures.describe(failure.err)}, {age}"
-            lines += await _with_output(control, printable(headline), failure)
+            lines += await with_output(control, printable(headline), failure)
     return lines
 
 
-async def _with_output(control: Control, headline: str, failure: failures.Failure) -> list[str]:
+async def with_output(control: Control, headline: str, failure: failures.Failure) -> list[str]:
     output = await fetch_log_tail(control, failure.task_id) if failure.has_output else []
     return [headline, *(f"  | {line}" for line in output)]
 
@@ -169,7 +160,7 @@ def _suggest_commands(service: api.Service) -> Mapping[str, str]:
     rolled_back = services.rollback_ended(service)
     can_roll_back = service.HasField("previous_spec") and not services.is_job(service)
     if service.update_status.state == _Update.ROLLBACK_PAUSED:
-        can_roll_back = False  # another rollback would restore the spec that failed first
+        can_roll_back = False  # there is no update left to undo
     commands = {f"swarmctl service rollback {name}": "undo the update"} if can_roll_back else {}
     if services.update_paused(service) and not canaries.is_active(service):
         commands[f"swarmctl service update --force {name}"] = "try again"

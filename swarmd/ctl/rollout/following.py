@@ -4,20 +4,25 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Awaitable, Callable
-from random import SystemRandom
 from typing import Final
 
 import click
-from grpc import aio
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api.display.next_run import format_next_run
 from swarmd.api.jobs import runs
 from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.releases import deployments
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.deployments import Starter, UnsupportedError, call
+from swarmd.ctl.client.deployments import (
+    NO_LIMIT_SECONDS,
+    Starter,
+    UnsupportedError,
+    call,
+    start_operation,
+)
+from swarmd.ctl.client.reconnection import optional
 from swarmd.ctl.client.resolve import list_named
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout import reporting as output
@@ -27,10 +32,6 @@ from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.progress import ProgressDisplay
 from swarmd.ctl.rollout.unclean_stops import UncleanStops
 from swarmd.errors import ExitStatus
-from swarmd.rpc.lists import if_supported
-
-_NO_LIMIT_SECONDS: Final = 1e9
-
 
 _LOG_SECONDS: Final = 15.0
 
@@ -44,7 +45,7 @@ async def run_deployment(
 ) -> int:
     """Start and follow a deployment, or run `fallback` if the managers cannot store it."""
     request.detached = options.detach
-    request.timeout_seconds = min(options.timeout_seconds or 0, _NO_LIMIT_SECONDS)
+    request.timeout_seconds = min(options.timeout_seconds or 0, NO_LIMIT_SECONDS)
     try:
         deployment = await Starter(control, options.lock_timeout).start(request, prepare)
     except UnsupportedError as error:
@@ -66,12 +67,10 @@ async def run_operation(
     on_start: Callable[[], None] = lambda: None,
 ) -> int:
     """Stop, start or restart services on the manager, or run `fallback` if one is too old."""
-    request.id = ids.new_id(SystemRandom())
-    request.timeout_seconds = min(options.timeout_seconds or 0, _NO_LIMIT_SECONDS)
-    if (response := await if_supported(call(control, "StartOperation", request))) is None:
+    if (operation := await start_operation(control, request, options.timeout_seconds)) is None:
         return await fallback()
     on_start()
-    return await follow(control, response.deployment, options)
+    return await follow(control, operation, options)
 
 
 async def follow(control: Control, deployment: Deployment, options: Options) -> int:
@@ -95,14 +94,46 @@ async def _follow(
     control: Control, deployment: Deployment, options: Options, stops: UncleanStops
 ) -> Deployment | None:
     """Return the last state of the deployment, or None after Ctrl+C."""
-    log, display = output.Log(options), ProgressDisplay(quiet=options.quiet)
-    advisors: dict[str, Advisor] = {}
-    outputs: dict[str, list[str]] = {}
     if deployment.created_id and not options.is_json:
         click.echo(deployment.created_id)
     try:
-        log.update(deployment)
-        while deployments.is_active(deployment) and not _can_detach(deployment, options):
+        response = await wait(
+            control,
+            deployment,
+            output.Log(options).update,
+            quiet=options.quiet,
+            detach=options.detach,
+        )
+        deployment = response.deployment
+        services = await _list_services(control, deployment)
+        await stops.wait_for_requests(() if options.detach else services)
+        _show_next_runs(deployment, services)
+    except asyncio.CancelledError:  # Ctrl+C stops the client only
+        command = f"deployment attach {deployment.id}" if deployment.locks else "status"
+        click.echo(f"Continuing in the background; see swarmctl {command}", err=True)
+        return None
+    return deployment
+
+
+async def wait(
+    control: Control,
+    deployment: Deployment,
+    report: Callable[[Deployment], None],
+    *,
+    quiet: bool,
+    detach: bool = False,
+) -> messages.GetDeploymentResponse:
+    """Show the progress until the deployment ends. `report` receives each of its versions."""
+    response = messages.GetDeploymentResponse(deployment=deployment)
+    advisors: dict[str, Advisor] = {}
+    outputs: dict[str, list[str]] = {}
+    with contextlib.closing(ProgressDisplay(quiet=quiet)) as display:
+        report(deployment)
+        while deployments.is_active(deployment) and not (detach and _is_applied(deployment)):
+            for entry in (entry for entry in response.progress if not entry.is_converged):
+                advisor = advisors.setdefault(entry.service.id, Advisor(control, display))
+                with optional():  # the next call waits for a manager
+                    await advisor.advise(entry.service, deployments.to_progress(entry))
             request = messages.GetDeploymentRequest(
                 id=deployment.id, known_version=deployment.meta.version.index
             )
@@ -110,35 +141,19 @@ async def _follow(
             deployment = response.deployment
             await _add_missing_output(control, deployment, outputs)
             with display.replacing():
-                log.update(deployment)
+                report(deployment)
                 for entry in response.progress:
                     display.show(entry.service, deployments.to_progress(entry))
-            for entry in (entry for entry in response.progress if not entry.is_converged):
-                advisor = advisors.setdefault(entry.service.id, Advisor(control, display))
-                with contextlib.suppress(aio.AioRpcError):  # the next call waits for a manager
-                    await advisor.advise(entry.service, deployments.to_progress(entry))
-        display.close()
-        services = await _list_services(control, deployment)
-        await stops.wait_for_requests(() if options.detach else services)
-        _show_next_runs(deployment, services)
-    except asyncio.CancelledError:  # Ctrl+C stops the client only
-        display.close()
-        command = f"deployment attach {deployment.id}" if deployment.locks else "status"
-        click.echo(f"Continuing in the background; see swarmctl {command}", err=True)
-        return None
-    finally:
-        display.close()
-    return deployment
+    return response
 
 
 async def _add_missing_output(
     control: Control, deployment: Deployment, known: dict[str, list[str]]
 ) -> None:
     """Fetch the output for which the manager did not wait, so as not to delay a rollback."""
+    hidden = ["REDACTED"] if deployment.scope else []
     missing = [
-        item
-        for item in deployment.failures
-        if item.task_id and list(item.output) in ([], ["REDACTED"] * bool(deployment.scope))
+        item for item in deployment.failures if item.task_id and list(item.output) in ([], hidden)
     ]
     task_ids = [item.task_id for item in missing if item.task_id not in known]
     tails = await asyncio.gather(*(fetch_log_tail(control, key, _LOG_SECONDS) for key in task_ids))
@@ -147,16 +162,16 @@ async def _add_missing_output(
         failure.output[:] = known[failure.task_id]
 
 
-def _can_detach(deployment: Deployment, options: Options) -> bool:
-    """Return whether the deployment has made all of its changes and the user will not wait."""
-    is_applied = not any(member.pending for member in deployment.members)
-    return options.detach and is_applied and deployment.state == Deployment.RUNNING
+def _is_applied(deployment: Deployment) -> bool:
+    """Return whether the deployment has made all of its changes."""
+    is_pending = any(member.pending for member in deployment.members)
+    return deployment.state == Deployment.RUNNING and not is_pending
 
 
 async def _list_services(control: Control, deployment: Deployment) -> list[api.Service]:
     """Return the services that a finished deployment has left running."""
     if not deployments.is_active(deployment) and deployment.action != Deployment.STOP:
-        with contextlib.suppress(aio.AioRpcError):  # this must not change the exit status
+        with optional():
             names = (member.name for member in deployment.members)
             return list((await list_named(control, "service", names)).values())
     return []

@@ -24,6 +24,7 @@ _CHANGES: Final = {
     Deployment.STOP_SERVICE: ("stop", "Stopping service {name}"),
     Deployment.START_SERVICE: ("start", "Starting service {name}"),
     Deployment.RESTART_SERVICE: ("restart", "Restarting service {name}"),
+    Deployment.SCALE: ("update", "Scaling service {name}"),
 }
 _OUTCOMES: Final = {
     Deployment.CREATE: "added",
@@ -39,6 +40,7 @@ _SUCCESSES: Final = {
     Deployment.STOP: "Stopped {0.subject}",
     Deployment.START: "Started {0.subject}",
     Deployment.RESTART: "Restarted {0.subject}",
+    Deployment.REMOVAL: "Removed {0.subject}",
 }
 
 
@@ -81,12 +83,19 @@ def _events(deployment: Deployment, *, is_daily: bool) -> Iterator[_Event]:
         yield _Event(f"{deployment.created_name} is used by {users}")
     elif deployment.action == Deployment.ROLLBACK:
         yield from _rollback_events(deployment, deployment.members)
-    elif deployment.action != Deployment.RESTART:
+    elif deployment.action not in (Deployment.RESTART, Deployment.SERVICE_CHANGE):
         for member in deployment.members:
             if not member.pending and (member.change or not is_daily):
                 event = _member_event(deployment, member)
                 brief = event.line.removesuffix(f" (id: {member.service_id})")
                 yield event._replace(line=brief) if is_daily else event
+    yield from _final_events(deployment)
+
+
+def _final_events(deployment: Deployment) -> Iterator[_Event]:
+    if not (deployments.is_active(deployment) or deployment.ending):
+        for item in deployment.objects:
+            yield _Event(f"Removing {item.kind} {item.name}", is_change=True)
     for index, failure in enumerate(deployment.failures):
         yield _Event(failure.message, key=index)
         for number, line in enumerate(failure.output):
@@ -160,7 +169,11 @@ def _describe_success(deployment: Deployment) -> str:
     seconds = times.seconds(deployment.since) - times.seconds(deployment.meta.created_at)
     title = _SUCCESSES.get(deployment.action, "Updated {0.subject}").format(deployment)
     parts = (f"{counts[change]} {word}" for change, word in _OUTCOMES.items() if counts[change])
-    details = "" if deployment.action in deployments.OPERATIONS else f": {', '.join(parts)}"
+    details = (
+        ""
+        if deployment.scope or deployment.action in deployments.OPERATIONS
+        else f": {', '.join(parts)}"
+    )
     return f"{title} in {max(0.1, seconds):.1f} s{details}"
 
 
@@ -185,7 +198,7 @@ def recovery_commands(deployment: Deployment) -> dict[str, str]:
     """Return the commands that help after a deployment did not succeed, with their purposes."""
     if deployment.state not in (Deployment.FAILED, Deployment.CANCELLED):
         return {}
-    if deployment.interrupted:
+    if deployment.interrupted or deployment.action == Deployment.REMOVAL:
         stacks = deployments.stacks(deployment)
         return {f"swarmctl stack history {name}": "list the changes" for name in stacks}
     details = {

@@ -1,17 +1,22 @@
 """List and remove the objects of a stack."""
 
+import asyncio
+from collections.abc import Sequence
 from typing import Any, Final
 
 import click
 
-from swarmd.api.lifecycle.dependencies import dependents_first
+from swarmd import api
+from swarmd.api.program_names import name_of
+from swarmd.api.protos.deployments_pb2 import Deployment, StartRemovalRequest
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.objects import Reporter, remove
+from swarmd.ctl.client.deployments import start_operation
 from swarmd.ctl.client.resolve import list_stack_objects
-from swarmd.ctl.swarmkit.stopped_tasks import wait_for_tasks_to_stop
-from swarmd.errors import (
-    SwarmError,
-)
+from swarmd.ctl.output.table import printable
+from swarmd.ctl.rollout import following
+from swarmd.ctl.rollout.options import Options
+from swarmd.ctl.rollout.reporting import Log
+from swarmd.errors import ExitStatus
 
 KINDS: Final = ("service", "secret", "config", "network")
 """The kinds of objects in a stack, in removal order."""
@@ -22,33 +27,34 @@ async def list_stack(control: Control, name: str) -> dict[str, dict[str, Any]]:
     return {kind: await list_stack_objects(control, kind, name) for kind in KINDS}
 
 
-async def remove_objects(
-    control: Control,
-    objects: dict[str, dict[str, Any]],
-    report: Reporter,
-    timeout_seconds: float | None,
-    *,
-    detach: bool,
+async def remove(
+    control: Control, stacks: Sequence[str], services: Sequence[api.Service], options: Options
 ) -> int:
-    """Remove services before their dependencies, and then the rest. Return the exit status."""
-    status = 0
-    for batch in dependents_first(objects.pop("service")):
-        for service in batch:
-            status |= await _try_remove(control, "service", service, report)
-        if not detach:
-            service_ids = [service.id for service in batch]
-            status |= await wait_for_tasks_to_stop(control, service_ids, timeout_seconds)
-    for kind, by_name in objects.items():
-        for _, obj in sorted(by_name.items()):
-            status |= await _try_remove(control, kind, obj, report)
-    return status
-
-
-async def _try_remove(control: Control, kind: str, obj: Any, report: Reporter) -> int:
-    """Remove an object and return an exit status, so that a failure does not stop the caller."""
+    """Remove stacks and services, and return the exit status. `detach` waits for no task."""
+    request = StartRemovalRequest(
+        stacks=stacks, service_ids=[service.id for service in services], detached=options.detach
+    )
+    if (removal := await start_operation(control, request, options.timeout_seconds)) is None:
+        return await _remove_from_client(control, stacks, services, options)
     try:
-        await remove(control, kind, obj, report)
-    except SwarmError as error:
-        click.echo(str(error), err=True)
-        return 1
-    return 0
+        response = await following.wait(control, removal, Log(options).update, quiet=options.detach)
+    except asyncio.CancelledError:  # Ctrl+C stops the client only
+        click.echo("Continuing in the background; see swarmctl status", err=True)
+        return ExitStatus.INTERRUPTED
+    if response.deployment.ending:
+        click.echo(printable(response.deployment.cause), err=True)
+    return 0 if response.deployment.state == Deployment.SUCCEEDED else 1
+
+
+async def _remove_from_client(
+    control: Control, stacks: Sequence[str], services: Sequence[api.Service], options: Options
+) -> int:
+    from swarmd.ctl.swarmkit import older_removals  # noqa: PLC0415 - deferred for startup time
+
+    objects = {"service": {name_of(service): service for service in services}}
+    for stack in stacks:
+        for kind, by_name in (await list_stack(control, stack)).items():
+            objects.setdefault(kind, {}).update(by_name)
+    return await older_removals.remove_objects(
+        control, objects, options.report, options.timeout_seconds, detach=options.detach
+    )

@@ -31,7 +31,7 @@ from swarmd.ctl.output.render import echo_wrapped
 from swarmd.ctl.rollout.following import follow
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.stacks import rollout
-from swarmd.ctl.stacks.removal import list_stack, remove_objects
+from swarmd.ctl.stacks.removal import remove
 from swarmd.ctl.supervisord import checks, detached, local_node, operations, predecessor, programs
 from swarmd.ctl.supervisord.plan import Plan
 from swarmd.ctl.supervisord.predecessor import Predecessor
@@ -163,8 +163,7 @@ def _arrange_boot(old: Predecessor) -> None:
 
 async def _remove(control: Control, stack: str) -> None:
     with contextlib.suppress(SwarmError, aio.AioRpcError):
-        objects = await list_stack(control, stack)
-        if not await remove_objects(control, objects, lambda _: None, None, detach=False):
+        if not await remove(control, [stack], [], Options(quiet=True)):
             return
     _say(f"warning: programs may run twice until you run `swarmd rm {stack}`")
 

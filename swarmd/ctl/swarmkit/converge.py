@@ -8,7 +8,6 @@ completes.
 
 import asyncio
 import contextlib
-import sys
 import time
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
@@ -18,31 +17,39 @@ import click
 
 from swarmd import api
 from swarmd.api import defaults, nodes, services
-from swarmd.api.display.next_run import format_next_run
 from swarmd.api.enums import ANY_ACTION
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers
 from swarmd.api.releases import canaries
-from swarmd.api.releases.payload_versions import superseded_warnings
-from swarmd.api.releases.reports import describe_pause, describe_unreachable_port, summarize
+from swarmd.api.releases.reports import (
+    describe_failure,
+    describe_pause,
+    describe_unreachable_port,
+)
 from swarmd.api.releases.verdicts import Progress, Verdict, awaits_restart, evaluate, without_slots
+from swarmd.api.replicas import failures
 from swarmd.api.tasks import is_serving
 from swarmd.concurrency import OwnedTasks, cancel_and_wait, time_limit
 from swarmd.ctl.client.breakers import list_breakers
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.resolve import list_all, list_tasks
+from swarmd.ctl.client.resolve import NameCache, list_all, list_tasks
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.advice import explain_failure, explain_wait
+from swarmd.ctl.rollout.advice import (
+    describe_recovery,
+    explain_wait,
+    fetch_log_tail,
+    with_output,
+)
 from swarmd.ctl.rollout.advisor import (
     BLOCKED_ADVICE_SECONDS,
     Advisor,
-    warn_of_node_problems,
 )
 from swarmd.ctl.rollout.progress import ProgressDisplay
+from swarmd.ctl.rollout.service_changes import show_notes, show_success
 from swarmd.ctl.rollout.unclean_stops import UncleanStops
-from swarmd.ctl.swarmkit import scaling
 from swarmd.errors import ExitStatus
 
+Slots = Collection[int | str]
 _UPDATE_START_SECONDS: Final = 2.0
 _PAUSE_FACTOR: Final = 4  # times the duration of a poll, so that polls do not slow down the manager
 _MAX_PAUSE_SECONDS: Final = 0.5
@@ -59,7 +66,7 @@ async def converge(
     done: str = "",
     unchanged: Collection[str] = (),
     stop_on_failure: bool = False,
-    failed_slots: Mapping[str, scaling.Slots | None] | None = None,
+    failed_slots: Mapping[str, Slots | None] | None = None,
 ) -> int:
     """Wait for the services to converge, and return the command's exit status.
 
@@ -101,39 +108,37 @@ async def converge(
         display.close()
     for service, progress in display.last.values():
         name = service.spec.annotations.name
-        if runs.has_schedule(service):
-            click.echo(f"{name} runs next: {format_next_run(service, time.time())}", err=True)
-        elif services.is_per_node(service) and not progress.desired:
+        if services.is_per_node(service) and not (progress.desired or runs.has_schedule(service)):
             click.echo(f"{name} has no tasks yet: no available node is suitable", err=True)
         elif warning := describe_unreachable_port(service, progress):
             click.echo(f"Warning: {printable(warning)}", err=True)
     stops.warn()
-    await _warn_of_old_secrets(control, display)
     for warning in filter(None, (waiter.warning for waiter in waiters)):
         click.echo(f"Warning: {warning}", err=True)
-    await warn_of_node_problems(control, service_ids)
+    await show_notes(control, [service for service, _ in display.last.values()])
     failed = [entry for entry in display.last.values() if entry[1].verdict is Verdict.FAILED]
     for service, progress in failed:
-        for line in await explain_failure(control, service, progress):
+        for line in await _explain_failure(control, service, progress):
             click.echo(printable(line), err=True)
-    _report_success("" if failed or quiet else done, display)
+    show_success("" if failed or quiet else done, display.last.values())
     return 1 if failed else 0
 
 
-def _report_success(verb: str, display: ProgressDisplay) -> None:
-    for service, progress in display.last.values() if verb and sys.stderr.isatty() else ():
-        counts = f": {summarize(service, progress)}" if progress.desired else ""
-        click.echo(f"{verb} {service.spec.annotations.name}{counts}", err=True)
-
-
-async def _warn_of_old_secrets(control: Control, display: ProgressDisplay) -> None:
-    """Name the superseded secrets to which an automatic rollback has returned."""
-    for service, _ in display.last.values():
-        is_rollback = services.rolling_back(service) or services.rollback_ended(service)
-        is_automatic = is_rollback and not service.HasField("previous_spec")
-        if is_automatic and service.spec.task.container.secrets:
-            for warning in superseded_warnings(service, await list_all(control, "secret")):
-                click.echo(f"Warning: {printable(warning)}", err=True)
+async def _explain_failure(control: Control, service: api.Service, progress: Progress) -> list[str]:
+    """Return lines with the failure, the failed task's last output and suggested commands."""
+    task = progress.failed_task
+    name = service.spec.annotations.name
+    hostname = ""
+    if task and services.is_per_node(service):
+        hostname = (await NameCache(control).by_id("node")).get(task.node_id, task.node_id)
+    lines = [f"{name}: {describe_failure(service, progress, hostname)}"]
+    if task and failures.has_output(task):
+        lines += [f"  | {line}" for line in await fetch_log_tail(control, task.id)]
+    if task and (first := failures.first(task)):
+        lines += await with_output(
+            control, f"{name}: its first attempt{failures.describe(first.err)}", first
+        )
+    return lines + await describe_recovery(control, service, progress)
 
 
 async def _run_waiters(waiters: Iterable["_ServiceWaiter"], *, stop_on_failure: bool) -> None:
@@ -168,7 +173,7 @@ class _ServiceWaiter:
     service_id: str
     display: ProgressDisplay
     is_rollback: bool
-    failed_slots: scaling.Slots | None
+    failed_slots: Slots | None
     is_restart: bool = False
     warning: str = ""
     _already_running: frozenset[str] | None = None  # task IDs at the first poll

@@ -1,19 +1,18 @@
 """The `swarmctl service create`, `update`, `scale` and `rollback` commands."""
 
 import asyncio
-import contextlib
 from collections.abc import Iterable
 from typing import Any
 
 import click
 from click.core import ParameterSource
-from grpc import aio
 
 from swarmd import api
-from swarmd.api import labels, networks, services
+from swarmd.api import labels, networks
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import stopping
 from swarmd.api.networking import routing_mesh
+from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import revisions
 from swarmd.api.runtime import images, replica_data
 from swarmd.api.scheduling.placement_keys import find_mistakes
@@ -24,6 +23,7 @@ from swarmd.ctl.client.artifacts import resolve_artifact_flags
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.domains import check_domains
 from swarmd.ctl.client.image_digests import is_pinning_disabled, pin_images
+from swarmd.ctl.client.reconnection import optional
 from swarmd.ctl.client.references import (
     add_references,
     change_networks,
@@ -44,12 +44,13 @@ from swarmd.ctl.commands.service.flags.ports import fall_back_to_host_mode
 from swarmd.ctl.commands.service.flags.service_mode import set_replicas
 from swarmd.ctl.commands.service.flags.service_spec import check_command, merge, new_spec
 from swarmd.ctl.commands.service.releases import roll_back_service, start_canary
+from swarmd.ctl.commands.service.waiting import wait_for
 from swarmd.ctl.completion import complete_names, name_arguments
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.advice import check_constraints, check_listen_addresses
+from swarmd.ctl.rollout.options import Options
+from swarmd.ctl.rollout.service_changes import Change, of_update
 from swarmd.ctl.rollout.urls import show_urls
-from swarmd.ctl.swarmkit.converge import converge
-from swarmd.ctl.swarmkit.scaling import Slots, find_failed_slots
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc import rollbacks
 
@@ -88,13 +89,11 @@ async def create(
     click.echo(response.service.id)
     _print_warnings(service_warnings.of_spec(spec))
     _print_warnings(replica_data.scaling_warnings(api.ServiceSpec(), spec))
-    await _warn_about_placement_and_ports(control, response.service.spec)
-    if detach:
-        return 0
-    status = await converge(
-        control, [response.service.id], timeout_seconds, quiet=quiet, done="Created"
-    )
-    if not status:
+    with optional():
+        await _warn_about_placement_and_ports(control, response.service.spec)
+    change = Change(service=response.service, kind=Deployment.CREATE)
+    status = await wait_for(control, [change], Options(detach, quiet, timeout_seconds), "Created")
+    if not (status or detach):
         await show_urls(control, [spec], timeout_seconds, quiet=quiet)
     return status
 
@@ -199,27 +198,20 @@ async def update(
     """
     service = await resolve(control, "service", service_name)
     if flags["rollback"] and not (canary or _has_other_flags(flags)):
-        done = await roll_back_service(control, service) and "Rolled back"
+        target, changes = await roll_back_service(control, service)
+        done = "Rolled back" if target else ""
     else:
-        done = "Updated" * await _update_if_changed(control, service, flags, canary)
+        changes = [of_update(service, await _update_if_changed(control, service, flags, canary))]
+        done = "Updated" if changes[0].kind else ""
     click.echo(service.id)
     if stopping.is_stopped(service.spec) and flags["replicas"] is None:
         name = service.spec.annotations.name
         click.echo(f"{name} is stopped: the update applies when you start it", err=True)
         return 0
-    if detach:
-        return 0
-    is_rollback = bool(flags["rollback"])
-    if services.rolling_back(service) and not is_rollback:  # the change may have left it running
-        current = await resolve(control, "service", service.id)
-        is_rollback = current.spec_version == service.spec_version
-    status = await converge(
-        control, [service.id], timeout_seconds, quiet=quiet, is_rollback=is_rollback, done=done
-    )
-    if not status:
-        with contextlib.suppress(aio.AioRpcError, SwarmError):  # the update has succeeded
-            current = await resolve(control, "service", service.id)
-            await show_urls(control, [current.spec], timeout_seconds, quiet=quiet)
+    status = await wait_for(control, changes, Options(detach, quiet, timeout_seconds), done)
+    if not (status or detach):
+        specs = [change.service.spec for change in changes]
+        await show_urls(control, specs, timeout_seconds, quiet=quiet)
     return status
 
 
@@ -231,14 +223,14 @@ def _has_other_flags(flags: dict[str, Any]) -> bool:
 
 async def _update_if_changed(
     control: Control, service: api.Service, flags: dict[str, Any], canary: int | None
-) -> bool:
-    """Apply the flags, and return whether they changed the service.
+) -> api.Service:
+    """Apply the flags, and return the resulting service.
 
     Repeating an update succeeds, so scripts can be rerun. Removing an entry that does not exist is
     an error if nothing else changes, and a warning otherwise.
     """
     name = service.spec.annotations.name
-    base = service.spec
+    base, result = service.spec, service
     if flags["rollback"]:
         target = await rollbacks.find_target(control.releases, service)
         base = target.spec if target.is_previous else revisions.restored_spec(target.spec, service)
@@ -252,9 +244,9 @@ async def _update_if_changed(
     if spec != service.spec or canary:
         check_command(spec)
         if canary:
-            await start_canary(control, service, spec, canary)
+            result = await start_canary(control, service, spec, canary)
         else:
-            await _update(control, service, spec)
+            result = await _update(control, service, spec)
         if unmatched:
             click.echo(f"Warning: nothing in {name} matches {unmatched}", err=True)
     elif unmatched:
@@ -267,7 +259,7 @@ async def _update_if_changed(
     if stack and not revisions.is_same(spec, service.spec):
         note = f"Note: the next deployment of {stack} undoes this, unless you also change its file"
         click.echo(printable(note), err=True)
-    return spec != service.spec
+    return result
 
 
 async def _apply_flags(
@@ -296,7 +288,7 @@ async def _unmatched_removals(
     ]
 
 
-async def _update(control: Control, service: api.Service, spec: api.ServiceSpec) -> None:
+async def _update(control: Control, service: api.Service, spec: api.ServiceSpec) -> api.Service:
     response = await update_service(control, service, api.UpdateServiceRequest(spec=spec))
     _print_warnings(replica_data.change_warnings(service.spec, spec))
     new, old = (
@@ -304,7 +296,9 @@ async def _update(control: Control, service: api.Service, spec: api.ServiceSpec)
         for version in (spec, service.spec)
     )
     if new != old:
-        await _warn_about_placement_and_ports(control, response.service.spec)
+        with optional():
+            await _warn_about_placement_and_ports(control, response.service.spec)
+    return response.service
 
 
 @click.command(
@@ -335,13 +329,10 @@ async def rollback(
 ) -> int:
     """Roll back a service to the last revision that did not fail"""
     service = await resolve(control, "service", service_name)
-    done = await roll_back_service(control, service, revision) and "Rolled back"
+    target, changes = await roll_back_service(control, service, revision)
     click.echo(service.id)
-    if detach:
-        return 0
-    return await converge(
-        control, [service.id], timeout_seconds, quiet=quiet, is_rollback=True, done=done
-    )
+    done = "Rolled back" if target else ""
+    return await wait_for(control, changes, Options(detach, quiet, timeout_seconds), done)
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl service scale web=3 worker=5")
@@ -360,28 +351,20 @@ async def scale(
     if len(assignments) == 2 and "=" not in assignments[0] and assignments[1].isdecimal():  # noqa: PLR2004
         raise click.UsageError(f"expected SERVICE=REPLICAS: write {'='.join(assignments)}")
     counts = dict(map(_parse_assignment, assignments))
-    scaled: dict[str, Slots | None] = {}
-    rolling_back = set()
+    changes = []
     failed = 0
     for name, count in counts.items():
         try:
             service = await resolve(control, "service", name)
-            failed_slots = await find_failed_slots(control, service)
-            await _scale(control, service, count)
+            change = of_update(service, await _scale(control, service, count))
         except SwarmError as error:
             click.echo(f"Error: {name}: {await control.describe_error(error)}", err=True)
             failed = 1
         else:
             click.echo(f"{name} scaled to {count}")
-            scaled[service.id] = failed_slots
-            if services.rolling_back(service):
-                rolling_back.add(service.id)
-    if detach or not scaled:
-        return failed
-    status = await converge(
-        control, scaled, timeout_seconds, quiet=quiet, unchanged=rolling_back, failed_slots=scaled
-    )
-    return status or failed
+            change.kind = Deployment.SCALE
+            changes.append(change)
+    return await wait_for(control, changes, Options(detach, quiet, timeout_seconds)) or failed
 
 
 def _parse_assignment(text: str) -> tuple[str, int]:
@@ -391,7 +374,7 @@ def _parse_assignment(text: str) -> tuple[str, int]:
     return name, int(count)
 
 
-async def _scale(control: Control, service: api.Service, count: int) -> None:
+async def _scale(control: Control, service: api.Service, count: int) -> api.Service:
     mode = service.spec.WhichOneof("mode")
     if mode not in ("replicated", "replicated_job"):
         raise FailedPreconditionError(
@@ -401,4 +384,4 @@ async def _scale(control: Control, service: api.Service, count: int) -> None:
     set_replicas(spec, count)
     if stopping.is_stopped(service.spec) and runs.has_schedule(service):
         spec = stopping.stopped(spec)  # the count applies to its runs, and does not start any
-    await _update(control, service, spec)
+    return await _update(control, service, spec)

@@ -6,20 +6,25 @@ from typing import Any, Final
 import click
 
 from swarmd import api
+from swarmd.api import services
 from swarmd.api.display.words import counted
 from swarmd.api.protos import revisions_pb2 as messages
+from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import revisions
 from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.client.reconnection import reconnecting
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import resolve
 from swarmd.ctl.commands.service.flags.definitions import wait_options
+from swarmd.ctl.commands.service.waiting import wait_for
 from swarmd.ctl.completion import complete_names
 from swarmd.ctl.output import history as output
 from swarmd.ctl.output.formats import list_format_option
 from swarmd.ctl.output.render import echo_wrapped, format_age
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.swarmkit.converge import converge
+from swarmd.ctl.rollout.options import Options
+from swarmd.ctl.rollout.service_changes import Change
 from swarmd.ctl.views.rows import short_image
 from swarmd.rpc import rollbacks
 from swarmd.rpc.updates import send_update
@@ -71,8 +76,17 @@ def _summarize(revision: messages.Revision) -> str:
 
 async def roll_back_service(
     control: Control, service: api.Service, number: int | None = None
-) -> str:
-    """Begin a rollback, and return the name of its target, or "" if nothing changes."""
+) -> tuple[str, list[Change]]:
+    """Begin a rollback. Return its target, or "" if nothing changes, and what to wait for."""
+    if not (target := await _begin_rollback(control, service, number)):
+        is_unfinished = services.update_in_progress(service) or services.update_paused(service)
+        return "", [Change(service=service, kind=Deployment.NONE)] if is_unfinished else []
+    current = await reconnecting(control, lambda: resolve(control, "service", service.id))
+    started_at = current.update_status.started_at
+    return target, [Change(service=current, kind=Deployment.RESTORE, time=started_at)]
+
+
+async def _begin_rollback(control: Control, service: api.Service, number: int | None) -> str:
     if number is not None:
         return f"revision {number}" if await _restore_revision(control, service, number) else ""
     target = await rollbacks.find_target(control.releases, service)
@@ -103,7 +117,7 @@ async def _restore_revision(control: Control, service: api.Service, number: int)
 
 async def start_canary(
     control: Control, service: api.Service, spec: api.ServiceSpec, replicas: int
-) -> None:
+) -> api.Service:
     """Update some replicas of `service`, which is the version that the caller last read."""
 
     async def send(version: api.Version) -> Any:
@@ -115,13 +129,16 @@ async def start_canary(
     async def read() -> Any:
         return await resolve(control, "service", service.id)
 
-    await send_update(send, read, service.meta.version, service.spec)
+    response: messages.CanaryResponse = await send_update(
+        send, read, service.meta.version, service.spec
+    )
     name = spec.annotations.name
     click.echo(
         f"Updating {counted(replicas, 'replica')}. Run `swarmctl service promote {name}` to update"
         f" the others, or `swarmctl service rollback {name}` to undo the update.",
         err=True,
     )
+    return response.service
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl service promote web")
@@ -141,10 +158,7 @@ async def promote(
     """Continue a canary update with the remaining replicas"""
     service = await resolve(control, "service", service_name)
     request = messages.PromoteCanaryRequest(service_id=service.id, force=force)
-    await call_releases(control, "PromoteCanary", request)
+    response = await call_releases(control, "PromoteCanary", request)
     click.echo(service.id)
-    return (
-        0
-        if detach
-        else await converge(control, [service.id], timeout_seconds, quiet=quiet, done="Promoted")
-    )
+    change = Change(service=response.service, kind=Deployment.UPDATE)
+    return await wait_for(control, [change], Options(detach, quiet, timeout_seconds), "Promoted")

@@ -6,7 +6,9 @@ from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.commands.data import delete_stack_data
-from swarmd.ctl.stacks.removal import list_stack, remove_objects
+from swarmd.ctl.rollout.options import Options
+from swarmd.ctl.stacks.removal import list_stack, remove
+from swarmd.errors import ExitStatus
 
 
 @click.command("remove", cls=SwarmCommand)
@@ -33,9 +35,14 @@ async def remove_command(
     """Remove stacks with their services, secrets, configs and networks"""
     status = 0
     detach = detach and timeout_seconds is None and not delete_data  # both imply waiting
+    options = Options(detach=detach, timeout_seconds=timeout_seconds)
     for name in names:
-        if not any((objects := await list_stack(control, name)).values()):
+        failed = 0
+        if any((await list_stack(control, name)).values()):
+            failed = await remove(control, [name], [], options)
+        else:
             click.echo(f"Nothing found in stack: {name}", err=True)
-        failed = await remove_objects(control, objects, click.echo, timeout_seconds, detach=detach)
+        if failed == ExitStatus.INTERRUPTED:
+            return failed
         status |= failed or (delete_data and await delete_stack_data(control, name))
     return status
