@@ -47,8 +47,10 @@ def spec(mode: str = "replicated", **update: Any) -> Spec:
 class InterruptedScenario(Scenario):
     """A scenario that calls `begin` on a service, then `interrupt` after `at` more commits."""
 
-    def __init__(self, initial_spec: Spec, begin: "Action", interrupt: "Action", at: int) -> None:
-        super().__init__(at, Plan(nodes=2, faults=()))
+    def __init__(
+        self, initial_spec: Spec, begin: "Action", interrupt: "Action", at: int, nodes: int = 2
+    ) -> None:
+        super().__init__(at, Plan(nodes=nodes, faults=()))
         self.reached = False
         self.service: api.Service | None = None
         """The final state of the service."""
@@ -57,7 +59,7 @@ class InterruptedScenario(Scenario):
         self._interrupt = interrupt
         self._at = at
 
-    async def _run_script(self, faults: Faults, checker: Checker) -> Violation | None:
+    async def _create(self, faults: Faults) -> str:
         faults.workload.choose_behaviour = choose_behaviour  # type: ignore[method-assign]
         faults.manager.start()
         for host in faults.hosts.values():
@@ -67,16 +69,20 @@ class InterruptedScenario(Scenario):
         response = await client.CreateService(
             api.CreateServiceRequest(spec=self._initial_spec), None
         )
+        return response.service.id
+
+    async def _run_script(self, faults: Faults, checker: Checker) -> Violation | None:
+        service_id = await self._create(faults)
         wait = partial(self._wait_converged, faults, checker)
         violation = await wait()
-        interruption = self._arm(checker, partial(self._interrupt, faults, response.service.id))
-        await self._begin(faults, response.service.id)
+        interruption = self._arm(checker, partial(self._interrupt, faults, service_id))
+        await self._begin(faults, service_id)
         violation = violation or await wait()
         if interruption.done():
             await interruption.result()
             self.reached = True
             violation = violation or await wait()
-        self.service = checker.cluster.services.get(response.service.id)
+        self.service = checker.cluster.services.get(service_id)
         return violation
 
     def _arm(

@@ -88,7 +88,7 @@ async def build_situation(store, clock, purpose, facts):
     if purpose != "FILL":
         previous = build_task(
             facts,
-            3 if "updated" in facts else OWN,
+            3 if "updated" in facts else 2 if "previous" in facts else OWN,
             2,
             S.REJECTED if "rejected" in facts else S.FAILED,
         )
@@ -104,6 +104,12 @@ async def build_situation(store, clock, purpose, facts):
     [
         ("FILL", 3, "CURRENT"),
         ("RESTART", 3, "CURRENT"),
+        ("RESTART previous", 3, "CURRENT"),
+        ("RESTART previous rebooted", 2, "UNREACHED"),
+        ("RESTART previous rebooted container", 2, "UNREACHED"),
+        ("RESTART previous rebooted network", 3, "CURRENT"),
+        ("RESTART rebooted", 3, "CURRENT"),
+        ("UPDATE previous rebooted", 3, "CURRENT"),
         ("FILL migration", 1, "PENDING"),
         ("FILL migration paused", 1, "PENDING"),
         ("FILL migration elsewhere", 3, "CURRENT"),

@@ -112,7 +112,8 @@ def _describe_stop(task: api.Task, successor: api.Task | None, tx: ReadTx) -> No
         return task_note(task, "moved", _exit_reason(task), successor=successor)
     if successor is None and tasks.was_stopped_by_shutdown(task):
         return task_note(task, "stopped", _exit_reason(task), node_id)
-    if successor is not None and TaskLabel.UPDATE.is_set(successor):
+    is_restart = successor is not None and TaskLabel.RESTART_ATTEMPT.is_set(successor)
+    if successor is not None and TaskLabel.UPDATE.is_set(successor) and not is_restart:
         return task_note(task, "replaced", _update_reason(successor, service), successor=successor)
     if successor is not None:
         reason = _exit_reason(task) or node_loss or "it was shut down"

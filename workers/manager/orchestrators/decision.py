@@ -16,7 +16,7 @@ from swarmd.api import defaults, services, tasks
 from swarmd.api.lifecycle import moves
 from swarmd.api.releases import canaries
 from swarmd.api.task_labels import TaskLabel
-from workers.manager.orchestrators import job_plan, new_task, update_plan
+from workers.manager.orchestrators import job_plan, new_task, update_plan, versions
 from workers.manager.orchestrators.restarts import restart_policy
 from workers.manager.placement import causes, fit
 from workers.manager.placement.causes import Cause
@@ -119,7 +119,21 @@ def _is_superseded(case: Situation) -> bool:
     is_paused = services.update_paused(
         case.service if is_excluded else canaries.as_update(case.service)
     )
-    return is_paused or _awaits_stop_first_update(case)
+    return (is_paused and not _has_served_alone(case)) or _awaits_stop_first_update(case)
+
+
+def _has_served_alone(case: Situation) -> bool:
+    """Return whether the task was interrupted before a start-first update could take over."""
+    return (
+        case.cause is Cause.NODE_LOSS
+        and versions.outlasts_failed_update(case.service, case.task)
+        and is_dirty(case.service, case.task, case.node)
+        and update_plan.starts_first(case.service, case.others)
+        and not any(
+            tasks.is_running(other) or is_dirty(case.service, other, case.node)
+            for other in case.others
+        )
+    )
 
 
 def _awaits_stop_first_update(case: Situation) -> bool:

@@ -37,6 +37,7 @@ from workers.manager.orchestrators.loop import Change, Loop
 from workers.manager.orchestrators.restarts import replacements, restart_policy
 from workers.manager.placement import fit, hosts
 from workers.manager.placement.dirty import is_dirty
+from workers.manager.placement.unfinished_updates import has_same_tasks
 from workers.manager.slots import Slot
 
 
@@ -115,8 +116,17 @@ class GlobalServices(Loop):
                 changes += plan_node(tx, node, global_services, self.clock.now(), self.rng)
         await self.commit(changes)
         for service in global_services:
-            if options.of_service(service.spec).depends_on:  # it may have resumed an old version
-                self._updates.request(service.id)
+            if options.of_service(service.spec).depends_on or _has_open_update(service):
+                self._updates.request(service.id)  # it may have resumed an old version
+
+
+def _has_open_update(service: api.Service) -> bool:
+    """Return whether an update is running, is paused or has yet to start."""
+    if service.HasField("update_status"):
+        return not services.update_completed(canaries.as_update(service))
+    return service.HasField("previous_spec") and not has_same_tasks(
+        service.previous_spec, service.spec
+    )
 
 
 def plan_service(tx: ReadTx, service: api.Service, now: float, rng: Random) -> list[Change]:
@@ -143,7 +153,7 @@ def plan_node(
 ) -> list[Change]:
     """Return the changes that one node needs for the given services.
 
-    Outdated tasks are replaced immediately, without a rolling update or an update status. The
+    Unless an update is open, outdated tasks are replaced immediately, without an update status. The
     constraint enforcer handles tasks whose constraints the node no longer satisfies.
     """
     node_tasks = tx.tasks.find(by.node(node.id))
@@ -193,11 +203,12 @@ def _partition(
     tx: ReadTx, occupants: Slot, service: api.Service, node: api.Node
 ) -> tuple[Slot, Slot]:
     """Split a slot into the up-to-date task to keep, if any, and the tasks to shut down."""
-    is_paused = services.update_paused(canaries.as_update(service))
+    if _has_open_update(service):
+        return occupants, []  # the updater decides
     dirty = [
         task
         for task in occupants
-        if is_dirty(service, task, node) and not (is_paused or versions.is_kept(tx, service, task))
+        if is_dirty(service, task, node) and not versions.is_kept(tx, service, task)
     ]
     if (pair := find_pair(occupants)) and pair[1] not in dirty:
         return occupants, []  # the mover stops the old task

@@ -11,13 +11,14 @@ from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.api.lifecycle import breakers, dependencies
 from swarmd.api.networking import private_networks
+from swarmd.api.releases import canaries
 from swarmd.api.replicas import failures, loops
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, WriteTx, get_cluster
 from workers.manager import slots
 from workers.manager.orchestrators import start_order, versions
 from workers.manager.orchestrators.versions import Purpose
-from workers.manager.placement import affinity, colocation
+from workers.manager.placement import affinity, causes, colocation
 from workers.manager.placement.dirty import is_dirty
 from workers.manager.task_order import MAX_SKEW_SECONDS
 
@@ -92,14 +93,30 @@ def create(
 
 
 def predecessor(tx: ReadTx, service: api.Service, history: Sequence[api.Task]) -> api.Task | None:
-    """Return the slot's newest task, or the older one that kept running after a failed update."""
+    """Return the slot's newest task, or the older one that an update has not replaced."""
     if not history:
         return None
     last = max(history, key=lambda task: (tasks.is_running(task), tasks.since(task)))
     is_kept = versions.outlasts_failed_update(service, last) and is_dirty(
         service, last, tx.nodes.get(last.node_id)
     )
-    return last if is_kept else slots.newest(history)
+    return last if is_kept else _lost_beside_update(tx, service, history) or slots.newest(history)
+
+
+def _lost_beside_update(
+    tx: ReadTx, service: api.Service, history: Sequence[api.Task]
+) -> api.Task | None:
+    """Return the old task that was lost with its node while its successor was starting."""
+    outdated = [task for task in history if is_dirty(service, task, tx.nodes.get(task.node_id))]
+    if not outdated:
+        return None
+    old = slots.newest(outdated)
+    has_overlapped = tasks.since(old) >= tasks.created(slots.newest(history))
+    is_kept = versions.awaits_its_turn(service, old) or versions.outlasts_failed_update(
+        service, old
+    )
+    is_lost = causes.was_lost(old, tx.nodes.get(old.node_id))
+    return old if has_overlapped and is_kept and is_lost else None
 
 
 def inherit(case: versions.Situation) -> None:
@@ -111,12 +128,22 @@ def inherit(case: versions.Situation) -> None:
             task.ClearField(name)
             if model.HasField(name):
                 getattr(task, name).CopyFrom(getattr(model, name))
+    elif _continues_update(case):
+        mark_update(task, case.service)
     if case.previous:
         affinity.inherit(task, case.previous)
         start_order.mark_start_reason(task, case.previous, case.service)
         failures.inherit(task, case.previous)
         if case.purpose is Purpose.RESTART:
             loops.inherit(task, case.previous, case.service)
+
+
+def _continues_update(case: versions.Situation) -> bool:
+    """Return whether the task has to show, in place of an interrupted one, that an update works."""
+    if case.previous is None or not case.resumes:
+        return False
+    update = canaries.as_update(case.service)
+    return services.update_in_progress(update) and belongs_to_update(case.previous, update)
 
 
 def put(tx: WriteTx, task: api.Task, service: api.Service) -> api.Task:

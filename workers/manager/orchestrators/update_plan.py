@@ -8,7 +8,10 @@ If the service has no update config, the first batch is monitored before the oth
 version then affects only one task, and the remaining batches proceed at full speed.
 
 A task failure counts against the update if it occurs during startup, the monitor period or the
-update delay. TRANSITIONS lists all automatic status changes; only a user can leave other states.
+update delay. A task that stops with its node or engine shows nothing about the release, so its
+replacement is judged instead.
+
+TRANSITIONS lists all automatic status changes; only a user can leave other states.
 """
 
 import ctypes
@@ -18,10 +21,10 @@ from enum import Enum, auto
 from typing import Final
 
 from swarmd import api
-from swarmd.api import conditions, defaults, services, tasks, times
+from swarmd.api import conditions, defaults, nodes, services, tasks, times
 from swarmd.api.conditions import UpdateCondition
 from swarmd.api.lifecycle import moves, reloads, restarts
-from swarmd.api.replicas import overlap, traits
+from swarmd.api.replicas import failures, overlap, traits
 from swarmd.api.task_labels import TaskLabel
 from swarmd.api.tasks import Impairment
 from workers.manager.orchestrators.new_task import belongs_to_update
@@ -68,6 +71,8 @@ _MESSAGES: Final = {
     UpdateState.ROLLBACK_COMPLETED: "rollback completed",
     UpdateState.ROLLBACK_PAUSED: "rollback paused",
 }
+_REPORT_SECONDS: Final = 2.0  # for an agent to report its exits after it has connected
+_IN_TRANSITION: Final = (api.NodeStatus.State.UNKNOWN, api.NodeStatus.State.DISCONNECTED)
 _FAILURES: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
 
 
@@ -116,6 +121,7 @@ class Rollout:
         self._surplus: dict[Key, Slot] = {}
         self._in_progress: set[Key] = set()
         self._absent: set[Key] = set()
+        self._interrupted: set[Key] = set()  # the slots that have lost their node since the start
         self._unhealthy: dict[Key, str] = {}  # the names of the new tasks that hold the update
         self._urgent: dict[Key, Slot] = {}  # the dirty slots whose tasks are unhealthy
         self._get_node: NodeLookup = lambda _: None
@@ -128,6 +134,10 @@ class Rollout:
         self.completed_slots: set[Key] = set() if previous is None else previous.completed_slots
         self._failing: dict[str, float] = {}  # the start times of tasks stopped as unhealthy
         self._failed: dict[str, None] = {}  # in the order in which they failed
+        self._retrials: set[str] = set()  # the restarts that are judged like new tasks
+        if previous is not None and previous.service.spec_version == service.spec_version:
+            self._retrials = previous._retrials  # noqa: SLF001
+            self._observing_since = max(observing_since, previous._observing_since)  # noqa: SLF001
         if previous is not None and previous.service == service:
             # The verdict could not be stored, and the failed tasks may have been deleted since.
             self._failed = previous._failed  # noqa: SLF001
@@ -141,9 +151,7 @@ class Rollout:
         """
         self._clear(key)
         self._get_node = get_node
-        new_tasks = [task for task in slot if belongs_to_update(task, self.service)]
-        for task in new_tasks:
-            self._observe_new_task(key, task, slot)
+        new_tasks = self._observe_new_tasks(key, slot)
         occupants = restart_policy.occupants(slot, self.service)
         clean = [task for task in occupants if not self._is_dirty(task, get_node)]
         # A slot whose new task failed is not attempted again.
@@ -163,6 +171,19 @@ class Rollout:
         if is_absent and (needs_update or key in self._in_progress):
             self._in_progress.discard(key)
             self._absent.add(key)
+        if (is_absent or not self._has_node(occupants)) and self._was_interrupted(slot):
+            self._interrupted.add(key)
+
+    def observe_down_node(self, key: Key, slot: Sequence[api.Task]) -> None:
+        """Record a slot of a global service that cannot be updated until its node returns."""
+        self._clear(key)
+        if self._was_interrupted(slot):
+            self._interrupted.add(key)
+
+    def doubt(self, task: api.Task, now: float) -> None:
+        """Monitor a new task again, because its node may have an exit to report."""
+        if tasks.is_running(task) and belongs_to_update(task, self.service):
+            self._observing_since = now
 
     def step(self, now: float) -> Step:
         """Return the actions to take now."""
@@ -201,10 +222,43 @@ class Rollout:
         self._surplus.pop(key, None)
         self._in_progress.discard(key)
         self._absent.discard(key)
+        self._interrupted.discard(key)
         self._settled.pop(key, None)
+
+    def _has_node(self, occupants: Slot) -> bool:
+        hosts = filter(None, (self._get_node(task.node_id) for task in occupants))
+        return not all(map(nodes.is_down, hosts))
+
+    def _was_interrupted(self, slot: Sequence[api.Task]) -> bool:
+        """Return whether a slot without a node still had one during this update."""
+        started_at = times.seconds(self.service.update_status.started_at)
+        return any(
+            (tasks.was_interrupted(task) and 0 < started_at <= tasks.since(task))
+            or (
+                belongs_to_update(task, self.service)
+                and (task.node_id or failures.is_restart(task))
+            )
+            for task in slot
+            if task.desired_state != api.TaskState.REMOVE
+        )
 
     def _is_dirty(self, task: api.Task, get_node: NodeLookup) -> bool:
         return is_dirty(self.service, task, get_node(task.node_id))
+
+    def _observe_new_tasks(self, key: Key, slot: Sequence[api.Task]) -> Slot:
+        """Return the slot's tasks by which the update is judged, and count their failures."""
+        new_tasks = [
+            task
+            for task in slot
+            if belongs_to_update(task, self.service) or task.id in self._retrials
+        ]
+        for task in new_tasks:
+            self._observe_new_task(key, task, slot)
+        while retrial := self._find_retrial(key, new_tasks, slot):
+            self._retrials.add(retrial.id)
+            self._observe_new_task(key, retrial, slot)
+            new_tasks.append(retrial)
+        return new_tasks
 
     def _observe_new_task(self, key: Key, task: api.Task, slot: Sequence[api.Task]) -> None:
         if conditions.stop_reason(task.status) and tasks.impairment(task) is Impairment.UNHEALTHY:
@@ -217,6 +271,23 @@ class Rollout:
             self.last_running[task.id] = None
         elif self._has_failed(key, task, slot) and self._exited_early(task):
             self._failed[task.id] = None
+
+    def _find_retrial(self, key: Key, new_tasks: Slot, slot: Sequence[api.Task]) -> api.Task | None:
+        """Return the restart of a new task whose end has shown nothing about the release."""
+        last = max(new_tasks, key=tasks.created, default=None)
+        if last is None or last.id in self._failed or not services.update_in_progress(self.service):
+            return None
+        # A failure that was reported after an outage may only seem late.
+        running = self.last_running.get(last.id)
+        is_unobserved = running is None or tasks.since(running) < self._observing_since
+        if not (tasks.is_excused(last) or (is_unobserved and self._has_failed(key, last, slot))):
+            return None
+        later = (
+            task
+            for task in slot
+            if task.spec_version == last.spec_version and tasks.created(task) > tasks.created(last)
+        )
+        return min(later, key=tasks.created, default=None)
 
     def _has_failed(self, key: Key, task: api.Task, slot: Sequence[api.Task]) -> bool:
         """Return whether the task exited unexpectedly.
@@ -235,10 +306,12 @@ class Rollout:
             is_recent = tasks.since(task) - reloaded_at <= self._failure_window
             return is_recent or reloads.is_pending(task, task.status)
         if task.id not in self.last_running:
-            # The task ran under a previous leader, so measure from its creation time.
-            return tasks.since(task) - tasks.created(task) <= self._failure_window
+            # The task ran under a previous leader, so its uptime is an estimate.
+            return tasks.uptime_seconds(task) <= self._failure_window
         running = self.last_running[task.id]
-        return running is None or _seconds_between(running, task) <= self._failure_window
+        if running is None or restarts.attempts_used(task) > restarts.attempts_used(running):
+            return True  # it never ran, or has failed again after its agent restarted it
+        return _seconds_between(running, task) <= self._failure_window
 
     def _track_progress(self, key: Key, task: api.Task) -> None:
         if tasks.is_wanted(task) and tasks.impairment(task) is Impairment.UNHEALTHY:
@@ -247,12 +320,25 @@ class Rollout:
                 self._unhealthy[key] = tasks.name(task)
         elif tasks.is_serving(task) and reloads.is_pending(task, task.status):
             self._in_progress.add(key)
-        elif task.status.state >= api.TaskState.RUNNING and not tasks.was_skipped(task):
+        elif tasks.is_wanted(task) and self._is_unconfirmed(task):
+            self._in_progress.add(key)
+        elif task.status.state >= api.TaskState.RUNNING and not tasks.is_excused(task):
             self._settled[key] = tasks.since(self.last_running.get(task.id) or task)
         elif tasks.is_wanted(task):
             self._in_progress.add(key)
         else:
             self._settled[key] = 0.0  # shut down before it ran, so no delay applies
+
+    def _is_unconfirmed(self, task: api.Task) -> bool:
+        """Return whether a running task's node is shutting down, or has yet to report again."""
+        node = self._get_node(task.node_id)
+        return tasks.is_running(task) and node is not None and node.status.state in _IN_TRANSITION
+
+    @property
+    def _awaits_node(self) -> bool:
+        """Whether only a node that is unavailable can show that the new spec works."""
+        is_untried = self._absent and not services.rolling_back(self.service)
+        return bool(is_untried or self._interrupted) and self._settled.keys() <= self._interrupted
 
     def _observe_surplus(self, key: Key, occupants: Slot, clean: Slot) -> None:
         pair = moves.find_pair(occupants)
@@ -300,7 +386,10 @@ class Rollout:
     def _choose_batch(self, step: Step, now: float) -> None:
         if not self.service.HasField("update_status"):
             step.verdict = _verdict(self.service, Event.STARTED)
-        free_at = sorted(since + self._delay for since in self._settled.values())
+        reported_at = self._observing_since + min(self._delay, _REPORT_SECONDS)
+        free_at = sorted(
+            max(since + self._delay, reported_at) for since in self._settled.values() if since
+        )
         delayed = [deadline for deadline in free_at if deadline > now]
         monitor_until = self._first_batch_deadline()
         if monitor_until > now:
@@ -312,6 +401,8 @@ class Rollout:
         allowed = self._parallelism or len(self._dirty) + len(self._settled)
         capacity = allowed - len(self._in_progress) - len(delayed)
         keys = sorted(self._urgent | self._dirty, key=self._absent.__contains__)
+        if self._awaits_node and (self._absent | self._interrupted) - self._dirty.keys():
+            keys = [key for key in keys if self._has_node(self._dirty[key])]
         step.replace = [self._dirty[key] for key in keys[: max(0, capacity)]]
         if delayed and len(step.replace) < len(self._dirty):
             step.wake_at = delayed[0]
@@ -322,7 +413,7 @@ class Rollout:
         settled_times = [since for since in self._settled.values() if since]
         if is_configured or not self._parallelism or not settled_times:
             return 0.0
-        return min(settled_times) + self._monitor
+        return max(min(settled_times) + self._monitor, self._observing_since + _REPORT_SECONDS)
 
     def _monitoring_message(self) -> str:
         _, first = min((since, key) for key, since in self._settled.items() if since)
@@ -339,10 +430,8 @@ class Rollout:
         return Verdict(UpdateState.UPDATING, message)
 
     def _complete(self, step: Step, now: float) -> None:
-        if not services.update_in_progress(self.service):
+        if not services.update_in_progress(self.service) or self._awaits_node:
             return
-        if self._absent and not self._settled and not services.rolling_back(self.service):
-            return  # no replica has shown that the new spec works
         last = max(self._settled.values(), default=None)
         done_at = 0.0 if last is None else max(last, self._observing_since) + self._monitor
         if done_at > now:
@@ -369,8 +458,7 @@ def starts_first(service: api.Service, occupants: Sequence[api.Task]) -> bool:
 
 def _was_cancelled(task: api.Task) -> bool:
     """Return whether the task was stopped, as by a drain, instead of exiting or being rejected."""
-    exited = task.status.state in _FAILURES or task.status.state == api.TaskState.COMPLETE
-    return not tasks.is_wanted(task) and not exited
+    return not tasks.is_wanted(task) and not tasks.has_outcome(task)
 
 
 def _seconds_between(running: api.Task, exited: api.Task) -> float:

@@ -21,7 +21,7 @@ from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.logs import fields, get_logger
-from swarmd.store import AnyChange, ReadTx, Select, Store, WriteTx, by
+from swarmd.store import AnyChange, ReadTx, Select, Store, Updated, WriteTx, by
 from workers.manager import slots
 from workers.manager.guard import SkippedError
 from workers.manager.history import record_update
@@ -58,7 +58,10 @@ class Updater(TimedLoop):
         self.wake()
 
     def selects(self) -> Sequence[Select[Any]]:
-        return (Select(api.Task, where=lambda event: event.object.service_id in self._rollouts),)
+        return (
+            Select(api.Task, where=lambda event: event.object.service_id in self._rollouts),
+            Select(api.Node, {Updated}, _changes_state),
+        )
 
     async def resync(self) -> None:
         # The orchestrators request the initial updates. After an overflow, reload the active ones.
@@ -67,7 +70,15 @@ class Updater(TimedLoop):
         self._observing_since = self.clock.now()
 
     def handle_event(self, event: AnyChange) -> None:
-        task = event.object
+        if isinstance(event.object, api.Task):
+            self._touch(event.object)
+        elif self._rollouts:
+            for task in self.store.view().tasks.find(by.node(event.object.id)):
+                self._touch(task)
+                if rollout := self._rollouts.get(task.service_id):
+                    rollout.doubt(task, self.clock.now())
+
+    def _touch(self, task: api.Task) -> None:
         if rollout := self._rollouts.get(task.service_id):
             self._touched.setdefault(task.service_id, set()).add(slots.key(rollout.service, task))
 
@@ -170,6 +181,10 @@ class Updater(TimedLoop):
         keys |= {slots.key(service, task) for task in step.shut_down}
         self._touched.setdefault(service.id, set()).update(keys)
         self.wake()
+
+
+def _changes_state(event: Any) -> bool:
+    return bool(event.object.status.state != event.old.status.state)
 
 
 def set_update_status(
@@ -304,6 +319,9 @@ def _observe_slot(tx: ReadTx, rollout: Rollout, key: Key, slot: Slot, now: float
     if services.is_global(rollout.service) and not hosts.accepts_updates(
         tx, rollout.service, tx.nodes.get(str(key))
     ):
+        if (node := tx.nodes.get(str(key))) and node.status.state != api.NodeStatus.State.READY:
+            rollout.observe_down_node(key, slot)
+            return
         slot = []  # a paused node keeps its task; the orchestrator clears other nodes
     if canaries.is_active(rollout.service) and not canaries.includes(rollout.service, key):
         slot = []

@@ -14,10 +14,11 @@ from swarmd.api import services, tasks, times
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.releases import canaries
+from swarmd.api.replicas.releases import has_release
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, by
 from workers.manager.orchestrators import start_order
-from workers.manager.placement import fit, unfinished_updates
+from workers.manager.placement import causes, fit, unfinished_updates
 from workers.manager.placement.dirty import is_dirty
 
 
@@ -39,6 +40,7 @@ class Reason(Enum):
     CANARY = "canary"
     PAUSED = "paused"
     MOVED = "moved"
+    UNREACHED = "not reached"
     PENDING = "dependency pending"
 
 
@@ -57,6 +59,14 @@ class Situation:
         """The replica's previous task, if an update has to replace it."""
         old = self.previous
         return old if old and is_dirty(self.service, old, self.tx.nodes.get(old.node_id)) else None
+
+    @property
+    def resumes(self) -> bool:
+        """Whether the task continues one that stopped with its node or engine."""
+        old = self.previous
+        if old is None or self.purpose not in (Purpose.FILL, Purpose.RESTART):
+            return False
+        return causes.was_lost(old, self.tx.nodes.get(old.node_id))
 
     @property
     def now(self) -> float:
@@ -124,6 +134,15 @@ def outlasts_failed_update(service: api.Service, task: api.Task) -> bool:
         and not canaries.is_healthy(service)
         and (tasks.is_host_process(task) or service.HasField("deployed_scale"))
         and (task.status.state != api.TaskState.REJECTED or tasks.was_skipped(task))
+    )
+
+
+def awaits_its_turn(service: api.Service, task: api.Task) -> bool:
+    """Return whether an outdated task has the release that an update is or will be replacing."""
+    update = canaries.as_update(service)
+    has_ended = services.update_completed(update) or services.update_paused(update)
+    return not (has_ended or services.is_job(service)) and has_release(
+        task, stopping.started(service.previous_spec)
     )
 
 
@@ -218,6 +237,14 @@ RULES: Final[tuple[Rule, ...]] = (
         _update_waits,
         _OWN,
         Reason.PENDING,
+    ),
+    Rule(
+        "The replica stopped with its node or engine, and a running update has not reached it",
+        lambda case: (
+            case.outdated and case.resumes and awaits_its_turn(case.service, case.outdated)
+        ),
+        Source(_OWN.description, lambda case: _if_usable(case, _own(case))),
+        Reason.UNREACHED,
     ),
     Rule(
         "The replica is added or started while an update is paused",

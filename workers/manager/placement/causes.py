@@ -8,6 +8,7 @@ from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import moves
 from swarmd.api.replicas.releases import has_release
+from swarmd.api.task_labels import TaskLabel
 from workers.manager.placement.dirty import is_dirty
 
 
@@ -54,6 +55,12 @@ def has_lost_node(task: api.Task, node: api.Node | None) -> bool:
     if not task.node_id or nodes.can_keep_tasks(node):
         return False
     return not moves.is_draining(task, node)
+
+
+def was_lost(task: api.Task, node: api.Node | None) -> bool:
+    """Return whether the task ended with its node or engine, even if it is shut down by now."""
+    is_lost = TaskLabel.NODE_LOST.read(task) or has_lost_node(task, node)
+    return tasks.was_interrupted(task) or (is_lost and not tasks.has_outcome(task))
 
 
 def of_move(task: api.Task, node: api.Node | None) -> Cause | None:
