@@ -1,6 +1,7 @@
 """Check that the replicas of a canary update still work."""
 
 from collections.abc import Iterable
+from dataclasses import replace
 
 from swarmd import api
 from swarmd.api import defaults, tasks
@@ -12,7 +13,13 @@ from swarmd.api.replicas.state import WORKING, Replica
 from swarmd.api.replicas.summary import Summary
 
 
-def find_problem(service: api.Service, service_tasks: Iterable[api.Task], now: float) -> str:
+def find_problem(
+    service: api.Service,
+    service_tasks: Iterable[api.Task],
+    now: float,
+    *,
+    facts: Facts | None = None,
+) -> str:
     """Return why a canary that has passed its monitor period is not running now, or ""."""
     if not is_ready(service):
         return ""
@@ -20,8 +27,8 @@ def find_problem(service: api.Service, service_tasks: Iterable[api.Task], now: f
         return "the service is stopped"
     keys: list[int | str] = [*service.canary.slots, *service.canary.node_ids]
     own = [task for task in service_tasks if task.spec_version == service.spec_version]
-    facts = Facts(service, own, dict.fromkeys(service.canary.node_ids, api.Node()), now)
-    replicas = {item.slot.key: item for item in Summary(facts).replicas}
+    facts = facts or Facts(service, own, dict.fromkeys(service.canary.node_ids, api.Node()), now)
+    replicas = {item.slot.key: item for item in Summary(replace(facts, tasks=own)).replicas}
     for key in keys:
         if problem := _describe(replicas[key], service, now) if key in replicas else "has no task":
             return f"{service.spec.annotations.name}.{key} {problem}"
@@ -37,7 +44,13 @@ def _describe(replica: Replica, service: api.Service, now: float) -> str:
     return ""
 
 
-def describe(service: api.Service, service_tasks: Iterable[api.Task], now: float) -> str:
+def describe(
+    service: api.Service,
+    service_tasks: Iterable[api.Task],
+    now: float,
+    *,
+    facts: Facts | None = None,
+) -> str:
     """Return the update status message, corrected for the present state of the canary replicas."""
-    problem = find_problem(service, service_tasks, now)
+    problem = find_problem(service, service_tasks, now, facts=facts)
     return f"canary not ready: {problem}" if problem else service.update_status.message

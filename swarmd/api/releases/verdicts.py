@@ -3,7 +3,7 @@
 import enum
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from swarmd import api
@@ -69,17 +69,21 @@ def evaluate(
     is_rollback: bool = False,
     breaker_reasons: Sequence[str] = (),
     already_running: Collection[str] = (),
+    facts: Facts | None = None,
 ) -> Progress:
     """Evaluate a service's progress from its tasks.
 
     `node_ids` are the nodes that are available to a global service. An open circuit breaker is a
     failure, and so is a completed rollback unless `is_rollback` is set. `already_running` contains
     the tasks that were running when the wait began; earlier failures in their slots are ignored.
+    A manager passes its `facts` for the nodes, the time and the circuit breaker.
     """
     if runs.has_schedule(service):  # deployment does not wait for scheduled runs
         return Progress(Verdict.CONVERGED, 0, 0, is_final=True)
     available = {node_id: api.Node() for node_id in node_ids}
-    replicas = Summary(Facts(service, service_tasks, available, steady=already_running)).replicas
+    facts = facts or Facts(service, service_tasks, available)
+    facts = replace(facts, service=service, tasks=service_tasks, steady=already_running)
+    replicas = Summary(facts).replicas
     per_node = services.is_per_node(service)
     slots = [
         _judge(service, item) for item in replicas if not per_node or item.slot.key in available

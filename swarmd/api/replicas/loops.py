@@ -86,6 +86,6 @@ def _has_outlasted(slot: Slot, exited: list[api.Task]) -> bool:
     required = restarts.proof_seconds(longest)
     if not tasks.is_running(task):
         return tasks.is_terminal(task) and tasks.uptime_seconds(task) >= required
-    if facts.now is None:
+    if facts.now is None or task.id in facts.steady:
         return task.id in facts.steady
     return abs(facts.now - tasks.since(task)) >= required  # the clock may have been set back

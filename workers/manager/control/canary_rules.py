@@ -8,6 +8,7 @@ from swarmd.api.releases import canaries, canary_health, revisions
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.placement.dirty import is_dirty
+from workers.manager.states.facts import facts_of
 
 _State = api.UpdateStatus.UpdateState
 
@@ -106,11 +107,10 @@ def promote(tx: ReadTx, service: api.Service, now: float, *, force: bool) -> Non
         raise FailedPreconditionError(
             f"service {name} has no canary update: start one with `service update --canary N`"
         )
-    current = tx.tasks.find(by.service(service.id))
-    if not force and (
-        not canaries.is_ready(service) or canary_health.find_problem(service, current, now)
-    ):
-        status = canary_health.describe(service, current, now)
+    facts = facts_of(tx, service, now)
+    problem = canary_health.find_problem(service, facts.tasks, now, facts=facts)
+    if not force and (problem or not canaries.is_ready(service)):
+        status = canary_health.describe(service, facts.tasks, now, facts=facts)
         raise FailedPreconditionError(
             f"service {name} is not ready for promotion ({status}):"
             " use --force to promote it anyway"

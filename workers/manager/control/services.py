@@ -16,6 +16,7 @@ from workers.manager.control.service_checks import (
 )
 from workers.manager.control.service_writes import get_service
 from workers.manager.history import record_removal
+from workers.manager.states.facts import facts_of
 
 
 class Services(Handlers):
@@ -67,9 +68,10 @@ class Services(Handlers):
     def _show_canary_state(self, service: api.Service) -> None:
         """Report a canary that stopped working. This is not stored, because it can recover."""
         if canaries.is_ready(service):
-            current = self._store.view().tasks.find(by.service(service.id))
+            now = self._clock.now()
+            facts = facts_of(self._store.view(), service, now)
             service.update_status.message = canary_health.describe(
-                service, current, self._clock.now()
+                service, facts.tasks, now, facts=facts
             )
 
     async def UpdateService(

@@ -8,12 +8,12 @@ from swarmd.api import services, tasks
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote
 from swarmd.api.releases import canaries, revisions, verdicts
-from swarmd.api.replicas.slots import Facts
 from swarmd.api.replicas.state import State
 from swarmd.api.replicas.summary import Summary
 from swarmd.store import ReadTx, by
 from workers.manager.history import records
 from workers.manager.placement import unfinished_updates
+from workers.manager.states.facts import facts_of
 
 _PAUSED: Final = api.UpdateStatus.UpdateState.PAUSED
 _MAX_CHANGES: Final = 20
@@ -47,21 +47,17 @@ def has_failed(tx: ReadTx, service: api.Service, now: float) -> bool:
     if dependencies.is_restored(service):
         return False
     if services.is_job(service):
-        progress = verdicts.evaluate(
-            service,
-            tx.tasks.find(by.service(service.id)),
-            {node.id for node in tx.nodes.find()} if services.is_per_node(service) else (),
-        )
+        facts = facts_of(tx, service, now)
+        progress = verdicts.evaluate(service, facts.tasks, facts.nodes, facts=facts)
         return progress.verdict is verdicts.Verdict.FAILED
     is_paused = canaries.as_update(service).update_status.state == _PAUSED
     if is_paused:
         return unfinished_updates.is_unfinished(tx, service, now)
     if not records.can_have(tx, service) or records.is_working(tx, read(tx, service)[-1]):
         return False
-    if not any(map(tasks.has_outcome, own := tx.tasks.find(by.service(service.id)))):
+    if not any(map(tasks.has_outcome, tx.tasks.find(by.service(service.id)))):
         return False
-    members = {node.id: node for node in tx.nodes.find()}
-    summary = Summary(Facts(service, own, members, now))
+    summary = Summary(facts_of(tx, service, now))
     return summary.state in (State.FAILING, State.FAILED) and not summary.other_releases
 
 

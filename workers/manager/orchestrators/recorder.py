@@ -9,7 +9,6 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import defaults, services, tasks
 from swarmd.api.replicas import failures, releases
-from swarmd.api.replicas.slots import Facts
 from swarmd.api.replicas.state import WORKING, State
 from swarmd.api.replicas.summary import Summary
 from swarmd.clock import Clock
@@ -17,6 +16,7 @@ from swarmd.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, ReadTx, Select, Store, Updated, by
 from workers.manager.history import records, service_history
 from workers.manager.orchestrators.loop import Change, MonotonicLoop
+from workers.manager.states.facts import facts_of
 
 _PAUSE_SECONDS: Final = 1.0
 _SECONDS_PER_TASK: Final = 0.001  # keeps a large service from occupying the leader
@@ -131,8 +131,7 @@ def _seconds_to_proof(tx: ReadTx, service: api.Service, now: float) -> float | N
     )
     if age < monitor:  # a large service is evaluated only once its tasks have settled
         return monitor - age
-    members = {node.id: node for node in tx.nodes.find()}
-    summary = Summary(Facts(service, own, members, now, breaker=tx.breakers.get(service.id)))
+    summary = Summary(facts_of(tx, service, now))
     if summary.expires_at < math.inf:
         return summary.expires_at - now
     for replica in summary.replicas:

@@ -318,9 +318,9 @@ class Rollout:
             self._in_progress.add(key)
             if conditions.is_unhealthy(task.status):
                 self._unhealthy[key] = tasks.name(task)
-        elif tasks.is_serving(task) and reloads.is_pending(task, task.status):
-            self._in_progress.add(key)
-        elif tasks.is_wanted(task) and self._is_unconfirmed(task):
+        elif (tasks.is_serving(task) and reloads.is_pending(task, task.status)) or (
+            tasks.is_wanted(task) and self._is_unconfirmed(task)
+        ):
             self._in_progress.add(key)
         elif task.status.state >= api.TaskState.RUNNING and not tasks.is_excused(task):
             self._settled[key] = tasks.since(self.last_running.get(task.id) or task)

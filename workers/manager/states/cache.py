@@ -1,5 +1,6 @@
 """Compute the states of the stored services."""
 
+import dataclasses
 import operator
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
@@ -9,10 +10,11 @@ from swarmd.api.lifecycle import dependencies
 from swarmd.api.replicas.slots import Facts
 from swarmd.api.replicas.summary import Summary
 from swarmd.concurrency import iter_cooperatively
-from swarmd.store import ReadTx, Store, by
+from swarmd.store import ReadTx, Store
 from workers.manager.guard import Guard
 from workers.manager.history import service_history
 from workers.manager.orchestrators import start_order
+from workers.manager.states.facts import facts_of
 
 _SERVICES_PER_STEP: Final = 10
 
@@ -45,15 +47,10 @@ class StateCache:
     def _get(self, tx: ReadTx, service: api.Service, now: float) -> Summary:
         known = self._summaries.get(service.id)
         is_same = known and known.service is service
-        facts = Facts(
-            service,
-            tx.tasks.find(by.service(service.id)),
-            self._nodes,
-            now,
-            breaker=tx.breakers.get(service.id),
+        facts = dataclasses.replace(
+            facts_of(tx, service, now, self._nodes),
             wait=dependencies.describe_unmet(start_order.unmet_dependencies(tx, service)),
             history=known.facts.history if known and is_same else service_history.read(tx, service),
-            record=tx.records.get(service.id),
         )
         is_fresh = known and (known.facts.now or 0.0) <= now < known.expires_at
         if not (known and is_fresh) or _has_changed(known.facts, facts):
