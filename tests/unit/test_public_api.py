@@ -64,6 +64,7 @@ def check_module(release: Path, path: Path) -> list[str]:
 def test_released_api_is_still_available(version, tmp_path):
     release = check_out(RELEASES[version], tmp_path / version)
     paths = [path for pattern in PUBLIC_FILES for path in release.glob(f"swarmd/{pattern}")]
+    paths = [path for path in paths if not path.match("_[!_]*")]
     assert release / "swarmd/api/tasks.py" in paths
     missing = [name for path in paths for name in check_module(release, path)]
     assert not missing, "\n".join(missing)

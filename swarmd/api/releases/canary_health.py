@@ -4,12 +4,13 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from swarmd import api
-from swarmd.api import defaults, tasks
+from swarmd.api import defaults
 from swarmd.api.display.words import counted
 from swarmd.api.lifecycle import stopping
 from swarmd.api.releases.canaries import is_ready
+from swarmd.api.replicas._proof import has_worked
 from swarmd.api.replicas.slots import Facts
-from swarmd.api.replicas.state import WORKING, Replica
+from swarmd.api.replicas.state import Replica, State
 from swarmd.api.replicas.summary import Summary
 
 
@@ -30,18 +31,19 @@ def find_problem(
     facts = facts or Facts(service, own, dict.fromkeys(service.canary.node_ids, api.Node()), now)
     replicas = {item.slot.key: item for item in Summary(replace(facts, tasks=own)).replicas}
     for key in keys:
-        if problem := _describe(replicas[key], service, now) if key in replicas else "has no task":
+        if problem := _describe(replicas[key], service) if key in replicas else "has no task":
             return f"{service.spec.annotations.name}.{key} {problem}"
     return ""
 
 
-def _describe(replica: Replica, service: api.Service, now: float) -> str:
-    if replica.state not in WORKING:
-        return f"is {replica.state}: {replica.reason}"
+def _describe(replica: Replica, service: api.Service) -> str:
     seconds = defaults.monitor(service.spec.update)
-    if replica.is_serving and replica.restarts and abs(now - tasks.since(replica.task)) < seconds:
-        return f"has run for less than {seconds:g} s after {counted(replica.restarts, 'restart')}"
-    return ""
+    if has_worked([replica], seconds):
+        return ""
+    if replica.state is not State.RUNNING:
+        return f"is {replica.state}: {replica.reason}".removesuffix(": ")
+    text = f"has run for less than {seconds:g} s"
+    return f"{text} after {counted(replica.restarts, 'restart')}" if replica.restarts else text
 
 
 def describe(

@@ -9,7 +9,8 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import defaults, services, tasks
 from swarmd.api.replicas import failures, releases
-from swarmd.api.replicas.state import WORKING, State
+from swarmd.api.replicas._proof import seconds_to_proof
+from swarmd.api.replicas.state import State
 from swarmd.api.replicas.summary import Summary
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
@@ -82,7 +83,7 @@ class Recorder(MonotonicLoop):
         if records.is_working(tx, revision):
             return
         seconds = (
-            _seconds_to_proof(tx, service, self.clock.now())
+            _seconds_to_record(tx, service, self.clock.now())
             if records.can_have(tx, service)
             else None
         )
@@ -105,7 +106,7 @@ def _may_add_support(event: Any) -> bool:
     return is_changed and (old or node).role == api.NodeRole.MANAGER
 
 
-def _seconds_to_proof(tx: ReadTx, service: api.Service, now: float) -> float | None:
+def _seconds_to_record(tx: ReadTx, service: api.Service, now: float) -> float | None:
     """Return how soon the current spec counts as working, or None if that needs another event.
 
     Replicas that wait for a node are ignored, because they show nothing about the release.
@@ -117,7 +118,7 @@ def _seconds_to_proof(tx: ReadTx, service: api.Service, now: float) -> float | N
         return 0 if has_run else None
     if services.update_in_progress(service) or services.update_paused(service):
         return None
-    monitor, waits = defaults.monitor(service.spec.update), []
+    monitor = defaults.monitor(service.spec.update)
     age = abs(
         now
         - max(
@@ -134,12 +135,9 @@ def _seconds_to_proof(tx: ReadTx, service: api.Service, now: float) -> float | N
     summary = Summary(facts_of(tx, service, now))
     if summary.expires_at < math.inf:
         return summary.expires_at - now
-    for replica in summary.replicas:
-        if replica.state is State.PENDING or replica.impairment is tasks.Impairment.UNREACHABLE:
-            continue
-        is_working = replica.state in WORKING or replica.recycles
-        if not is_working or releases.is_outdated(replica.task, service):
-            return None
-        is_new = replica.is_serving and not replica.recycles
-        waits.append(max(0.0, monitor - abs(now - tasks.since(replica.task))) if is_new else 0.0)
-    return max(waits, default=None)
+    present = (
+        item
+        for item in summary.replicas
+        if item.state is not State.PENDING and item.impairment is not tasks.Impairment.UNREACHABLE
+    )
+    return seconds_to_proof(present, monitor)

@@ -10,10 +10,13 @@ from typing import Final
 from swarmd import api
 from swarmd.api import defaults, services, tasks
 from swarmd.api.lifecycle import restarts, stopping
+from swarmd.api.replicas._proof import has_worked
+from swarmd.api.replicas.summary import Summary
 from swarmd.api.settings import options
 from swarmd.store import ReadTx, by
 from workers.manager.placement import fit
 from workers.manager.placement.dirty import is_dirty
+from workers.manager.states.facts import facts_of
 
 _SAMPLE_SIZE: Final = 20  # bounds the work for each new replica of a large service
 
@@ -78,12 +81,13 @@ def outdated(tx: ReadTx, service: api.Service) -> list[api.Task]:
     return list(islice(dirty, _SAMPLE_SIZE))
 
 
+def stable_seconds(service: api.Service) -> float:
+    """Return how long the release of a paused update has to work to no longer count as failed."""
+    return max(defaults.monitor(service.spec.update), restarts.STABLE_SECONDS)
+
+
 def is_stable(tx: ReadTx, service: api.Service, now: float) -> bool:
-    current = list(_wanted(tx, service))
-    seconds = max(defaults.monitor(service.spec.update), restarts.STABLE_SECONDS)
-    return bool(current) and all(
-        tasks.is_running(task) and now - tasks.since(task) >= seconds for task in current
-    )
+    return has_worked(Summary(facts_of(tx, service, now)).replicas, stable_seconds(service))
 
 
 def has_references(tx: ReadTx, spec: api.TaskSpec) -> bool:
