@@ -5,11 +5,12 @@ from collections.abc import Callable
 from functools import cached_property
 from typing import Final, NamedTuple
 
-from swarmd.api import labels, nodes, services, tasks, times
+from swarmd.api import defaults, labels, nodes, services, tasks, times
 from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import breakers, stopping
+from swarmd.api.lifecycle import breakers, restarts, stopping
 from swarmd.api.releases import canaries, revisions
 from swarmd.api.replicas import failures, releases, slots
+from swarmd.api.replicas._proof import seconds_to_proof
 from swarmd.api.replicas.failures import Failure
 from swarmd.api.replicas.slots import Facts
 from swarmd.api.replicas.state import PROBLEMS, SEVERITY, WORKING, Replica, State
@@ -103,6 +104,8 @@ class Summary:
         failing = (item for item in self.not_working if item.state is State.FAILING)
         if any(tasks.is_running(item.slot.newest) for item in failing):
             return now + _RECOVERY_SECONDS
+        if self.state is State.PAUSED:
+            return now + _seconds_paused(self)
         return due if due and due > now and self.desired else math.inf
 
     @property
@@ -158,11 +161,33 @@ def _is_updating(summary: Summary) -> bool:
     )
 
 
-def _has_finished_restart(summary: Summary) -> bool:
-    """Return whether a restart failed at first, but every replica has restarted by now."""
-    service = summary.service
-    is_restart = revisions.is_same(service.previous_spec, service.spec)
-    return is_restart and summary.updated == summary.desired
+def _seconds_paused(summary: Summary) -> float:
+    """Return how much longer a paused update is a problem, if no object changes."""
+    facts, service = summary.facts, summary.service
+    if services.is_job(service) or canaries.is_active(service) or _has_unreached(summary):
+        return math.inf
+    config = service.spec.rollback if services.rollback_ended(service) else service.spec.update
+    seconds = seconds_to_proof(
+        summary.replicas, max(defaults.monitor(config), restarts.PROOF_SECONDS)
+    )
+    waits = [math.inf if seconds is None else seconds]
+    # A later crash or reboot does not bring the pause back.
+    if facts.now and facts.record and facts.record.working_digest == revisions.digest(service.spec):
+        age = facts.now - times.seconds(service.update_status.started_at)
+        waits.append(max(0.0, restarts.STABLE_SECONDS - age))
+    return min(waits)
+
+
+def _has_unreached(summary: Summary) -> bool:
+    """Return whether an update has more than a restart left to do for a replica."""
+    spec = summary.service.spec
+    return any(
+        not releases.has_release(task, spec)
+        or (task.spec.placement, task.endpoint.spec) != (spec.task.placement, spec.endpoint)
+        for item in summary.replicas
+        for task in item.slot.active
+        if task.spec_version != summary.service.spec_version
+    )
 
 
 def _lacks_replicas(summary: Summary) -> bool:
@@ -226,8 +251,8 @@ RULES: Final[tuple[Rule, ...]] = (
         lambda s: _message(s) if canaries.is_active(s.service) else "",
     ),
     Rule(
-        "Its update or rollback is paused",
-        lambda s: services.update_paused(s.service) and not _has_finished_restart(s),
+        "Its update or rollback is paused, and not every replica is stable on its release",
+        lambda s: services.update_paused(s.service) and _seconds_paused(s),
         State.PAUSED,
         _message,
     ),

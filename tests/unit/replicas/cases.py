@@ -264,5 +264,5 @@ CASES = {
     "rolling back": Case(
         web(update=Update.ROLLBACK_STARTED), [up()], "rolling back", alert="update.rolled-back"
     ),
-    "paused": Case(web(update=Update.PAUSED), [up()], "paused: its message", "failed", ""),
+    "paused": Case(web(update=Update.PAUSED), [up(2)], "paused: its message", "failed", ""),
 }

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import defaults, services, tasks
+from swarmd.api.releases import canaries
 from swarmd.api.replicas import failures, releases
 from swarmd.api.replicas._proof import seconds_to_proof
 from swarmd.api.replicas.state import State
@@ -17,6 +18,7 @@ from swarmd.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, ReadTx, Select, Store, Updated, by
 from workers.manager.history import records, service_history
 from workers.manager.orchestrators.loop import Change, MonotonicLoop
+from workers.manager.placement import unfinished_updates
 from workers.manager.states.facts import facts_of
 
 _PAUSE_SECONDS: Final = 1.0
@@ -116,9 +118,13 @@ def _seconds_to_record(tx: ReadTx, service: api.Service, now: float) -> float | 
         completed = filter(tasks.has_completed, own)
         has_run = any(releases.has_release(task, service.spec) for task in completed)
         return 0 if has_run else None
-    if services.update_in_progress(service) or services.update_paused(service):
+    if services.update_in_progress(service) or canaries.is_active(service):
         return None
     monitor = defaults.monitor(service.spec.update)
+    if services.update_paused(service):
+        if unfinished_updates.outdated(tx, service):
+            return None
+        monitor = unfinished_updates.stable_seconds(service)
     age = abs(
         now
         - max(
