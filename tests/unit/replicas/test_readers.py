@@ -97,7 +97,7 @@ async def test_readers_agree(name, monkeypatch, capsys):
         )
         assert (
             case.wait
-            == statuses.get_status(store.view(), deployment, member).progress.verdict.value
+            == statuses.get_status(store.view(), deployment, member, NOW).progress.verdict.value
         )
 
         assert case.summarize().state == word, "a client of an older manager"

@@ -1,5 +1,6 @@
 """Judge an operation by what it changes: whatever else was already down causes only a warning."""
 
+import dataclasses
 from collections.abc import Iterable, Sequence
 from typing import Final
 
@@ -10,13 +11,14 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import StackRevision
 from swarmd.api.releases import canaries
 from swarmd.api.releases.verdicts import Progress, Verdict
-from swarmd.api.replicas.slots import Facts, Slot
+from swarmd.api.replicas.slots import Slot
 from swarmd.api.replicas.state import PROBLEMS, State
 from swarmd.api.replicas.summary import Summary
 from swarmd.store import ReadTx, by
 from workers.manager.deployments.statuses import Status
 from workers.manager.orchestrators import start_order
 from workers.manager.placement import dirty, unfinished_updates
+from workers.manager.states.facts import facts_of
 
 Member = Deployment.Member
 UNCHANGED: Final = (Deployment.NONE, Deployment.RETRY)
@@ -25,13 +27,7 @@ UNCHANGED: Final = (Deployment.NONE, Deployment.RETRY)
 def find_down(tx: ReadTx, service: api.Service, changed_at: float, now: float) -> list[str]:
     """Return the replicas that are down, and that the last change neither added nor replaces."""
     wait = dependencies.describe_unmet(start_order.unmet_dependencies(tx, service))
-    facts = Facts(
-        service,
-        tx.tasks.find(by.service(service.id)),
-        {n.id: n for n in tx.nodes.find()},
-        now,
-        wait=wait,
-    )
+    facts = dataclasses.replace(facts_of(tx, service, now), wait=wait)
     return [
         str(replica.slot.key)
         for replica in Summary(facts).replicas

@@ -182,14 +182,15 @@ class DeploymentsApi(DeploymentsServicer):
         tx = self._store.view()
         if (deployment := tx.deployments.get(request.id)) is None:
             raise NotFoundError("deployment", request.id)
+        now = self._clock.now()
         shown: Iterable[Status] = ()
         if is_known(deployment):
-            shown = islice(_unfinished(tx, deployment), _MAX_PROGRESS)
+            shown = islice(_unfinished(tx, deployment, now), _MAX_PROGRESS)
         elif deployment.action == Deployment.SERVICE_CHANGE and not deployments.is_active(
             deployment
         ):
             named = (member for member in deployment.members if member.is_named)
-            shown = filter(None, (get_status(tx, deployment, member) for member in named))
+            shown = filter(None, (get_status(tx, deployment, member, now) for member in named))
         return messages.GetDeploymentResponse(deployment=deployment, progress=map(_describe, shown))
 
     async def ListDeployments(
@@ -246,11 +247,11 @@ def _progress_interval(tx: ReadTx, deployment: Deployment) -> float:
     return min(max(_MIN_WAIT_SECONDS, replicas * _WAIT_SECONDS_PER_REPLICA), _MAX_WAIT_SECONDS)
 
 
-def _unfinished(tx: ReadTx, deployment: Deployment) -> Iterator[Status]:
+def _unfinished(tx: ReadTx, deployment: Deployment, now: float) -> Iterator[Status]:
     for member in sorted(deployments.current_members(deployment), key=lambda item: not item.change):
         if excuses.is_bystander(deployment, member):
             continue
-        status = get_status(tx, deployment, member)
+        status = get_status(tx, deployment, member, now)
         if (
             status is not None
             and status.progress.verdict is not Verdict.FAILED

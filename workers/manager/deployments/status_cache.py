@@ -31,7 +31,7 @@ class StatusCache:
         """The number of services and tasks that the last call had to evaluate."""
 
     def read(
-        self, tx: ReadTx, deployment: Deployment, monotonic: float
+        self, tx: ReadTx, deployment: Deployment, now: float, monotonic: float
     ) -> list[tuple[Deployment.Member, Status]]:
         """Return the services that the deployment waits for, with their progress."""
         if (nodes := tx.nodes.find()) != self._nodes:
@@ -43,7 +43,7 @@ class StatusCache:
             # Stored objects are immutable, so unchanged ones compare by identity.
             inputs = deployment.since, member, tx.services.get(key), tx.breakers.get(key), current
             if entry is None or monotonic >= entry.expires_at or entry.inputs != inputs:
-                status = get_status(tx, deployment, member)
+                status = get_status(tx, deployment, member, now)
                 entry = self._entries[index] = _Entry(inputs, monotonic + _lifetime(status), status)
                 self.evaluated += 1 + len(current)
             if entry.status is not None:

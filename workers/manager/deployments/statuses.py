@@ -24,6 +24,7 @@ from workers.manager import slots
 from workers.manager.deployments import replicas
 from workers.manager.orchestrators import manual_starts, start_order
 from workers.manager.placement import dirty, fit, outages
+from workers.manager.states.facts import facts_of
 
 _MAX_HOSTS: Final = 5
 
@@ -55,7 +56,7 @@ def is_working(tx: ReadTx, service: api.Service, now: float) -> bool:
     """Return whether the service has run with its current spec for the monitor period."""
     if stopping.is_stopped(service.spec):
         return False
-    status = _evaluate(tx, service, now, is_rollback=True)
+    status = _evaluate(tx, service, now, now, is_rollback=True)
     if any(
         manual_starts.stays_exited(tx, service, task)
         for task in tx.tasks.find(by.service(service.id))
@@ -70,7 +71,9 @@ def has_stayed_up(tx: ReadTx, status: Status, now: float) -> bool:
     return status.progress.is_final or all(now - tasks.since(task) >= monitor for task in current)
 
 
-def get_status(tx: ReadTx, deployment: Deployment, member: Deployment.Member) -> Status | None:
+def get_status(
+    tx: ReadTx, deployment: Deployment, member: Deployment.Member, now: float
+) -> Status | None:
     """Return the progress of a service, or None if the deployment does not wait for it."""
     service = tx.services.get(member.service_id)
     if deployment.action == Deployment.REMOVAL and not member.pending:
@@ -83,18 +86,19 @@ def get_status(tx: ReadTx, deployment: Deployment, member: Deployment.Member) ->
         return _evaluate_stop(tx, service, member)
     if member.HasField("replica"):
         return Status(service, replicas.evaluate(tx, member, service), headline="failed to start")
-    return _evaluate_change(tx, deployment, member, service)
+    return _evaluate_change(tx, deployment, member, service, now)
 
 
 def _evaluate_change(
-    tx: ReadTx, deployment: Deployment, member: Deployment.Member, service: api.Service
+    tx: ReadTx, deployment: Deployment, member: Deployment.Member, service: api.Service, now: float
 ) -> Status:
     if member.change == Deployment.RESTART_SERVICE:
-        return _evaluate_restart(tx, service, member, times.seconds(deployment.since))
+        return _evaluate_restart(tx, service, member, times.seconds(deployment.since), now)
     status = _evaluate(
         tx,
         service,
         times.seconds(deployment.since),
+        now,
         is_rollback=not _is_update(deployment, member, service),
         ignores_pause=member.change in (Deployment.START_SERVICE, Deployment.SCALE),
         # An unchanged service is excused as a whole, unless another one needs it.
@@ -132,7 +136,7 @@ def cannot_progress(tx: ReadTx, status: Status, ignored: Collection[str], now: f
     for name in names:
         for other in tx.services.find(by.name(name)):
             if name in unmet or services.update_in_progress(other):
-                state = _evaluate(tx, other, now, is_rollback=True)
+                state = _evaluate(tx, other, now, now, is_rollback=True)
                 has_ended = (
                     stopping.is_stopped(other.spec) or state.progress.verdict is Verdict.FAILED
                 )
@@ -157,19 +161,21 @@ def _evaluate(
     tx: ReadTx,
     stored: api.Service,
     since: float,
+    now: float,
     *,
     is_rollback: bool,
     ignores_pause: bool = False,
     down: Collection[str] = (),
 ) -> Status:
-    service, current = canaries.as_update(stored), tx.tasks.find(by.service(stored.id))
+    facts = facts_of(tx, stored, now)
+    service, current = canaries.as_update(stored), list(facts.tasks)
     warning = ""
     if ignores_pause and services.update_paused(service):
         keys = [int(key) if services.is_replicated(service) else key for key in down]
         view, current = verdicts.without_slots(service, current, keys)
         service, warning = view, reports.describe_pause(service, view)
     elif down and not services.is_job(service):
-        service, current, warning = _without_down(service, current, down)
+        service, current, warning = _without_down(service, facts, down)
     if exited := {
         task.id
         for task in current
@@ -206,6 +212,7 @@ def _evaluate(
         already_running={
             task.id for task in current if tasks.is_serving(task) and tasks.since(task) <= since
         },
+        facts=facts,
     )
     if progress.verdict is Verdict.FAILED and dependencies.is_restored(stored):
         warning = (
@@ -227,13 +234,11 @@ def _evaluate(
 
 
 def _without_down(
-    service: api.Service, current: list[api.Task], down: Collection[str]
+    service: api.Service, facts: Facts, down: Collection[str]
 ) -> tuple[api.Service, list[api.Task], str]:
     """Return a service and its tasks without some replicas, and a warning if one is still down."""
     keys, view = set(down), copy.deepcopy(service)
-    ignored = [
-        item for item in Summary(Facts(service, current)).replicas if str(item.slot.key) in keys
-    ]
+    ignored = [item for item in Summary(facts).replicas if str(item.slot.key) in keys]
     if services.is_replicated(service):
         view.spec.replicated.replicas -= min(len(ignored), service.spec.replicated.replicas)
     warnings = [
@@ -241,7 +246,7 @@ def _without_down(
         for item in ignored
         if item.state not in WORKING
     ]
-    others = [task for task in current if str(moves.slot_of(task)) not in keys]
+    others = [task for task in facts.tasks if str(moves.slot_of(task)) not in keys]
     return view, others, "; ".join(warnings[:_MAX_HOSTS])
 
 
@@ -265,11 +270,11 @@ def _awaits_update(tx: ReadTx, service: api.Service, current: Iterable[api.Task]
 
 
 def _evaluate_restart(
-    tx: ReadTx, service: api.Service, member: Deployment.Member, since: float
+    tx: ReadTx, service: api.Service, member: Deployment.Member, since: float, now: float
 ) -> Status:
     if runs.has_schedule(service):
         return Status(service, _evaluate_run(tx, service, member.run), headline="the run failed")
-    status = _evaluate(tx, service, since, is_rollback=False)
+    status = _evaluate(tx, service, since, now, is_rollback=False)
     progress = status.progress
     if progress.desired and verdicts.awaits_restart(service, tx.tasks.find(by.service(service.id))):
         progress = dataclasses.replace(progress, verdict=Verdict.WAITING, is_final=False)

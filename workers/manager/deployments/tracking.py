@@ -113,7 +113,9 @@ def find_block(
         return None
     waiting = {
         member.name: status
-        for member, status in excuses.apply(tx, deployment, StatusCache().read(tx, deployment, 0))
+        for member, status in excuses.apply(
+            tx, deployment, StatusCache().read(tx, deployment, now, 0)
+        )
         if status.progress.verdict is Verdict.WAITING
     }
     delay = f"no progress while {'a rollback' if for_rollback else 'another deployment'} waited"
@@ -209,7 +211,7 @@ class Tracker:
     ) -> tuple[dict[str, Status], dict[str, Status], dict[str, Status]]:
         """Return all services, those that have failed, and those that have yet to converge."""
         statuses, failed, waiting = {}, {}, {}
-        current = self.statuses.read(tx, deployment, self._monotonic)
+        current = self.statuses.read(tx, deployment, now, self._monotonic)
         for member, status in excuses.apply(tx, deployment, current):
             statuses[member.name] = status
             verdict = self._confirm(tx, member, status, now)
