@@ -16,6 +16,7 @@ from swarmd.api.releases import canaries, reports, verdicts
 from swarmd.api.releases.payload_versions import superseded_warnings
 from swarmd.api.releases.verdicts import Progress, Verdict
 from swarmd.api.replicas import failures
+from swarmd.api.replicas._proof import has_worked
 from swarmd.api.replicas.slots import Facts
 from swarmd.api.replicas.state import WORKING
 from swarmd.api.replicas.summary import Summary
@@ -66,9 +67,12 @@ def is_working(tx: ReadTx, service: api.Service, now: float) -> bool:
 
 
 def has_stayed_up(tx: ReadTx, status: Status, now: float) -> bool:
-    monitor = defaults.monitor(status.service.spec.update)
-    current = filter(None, map(tx.tasks.get, status.progress.task_ids))
-    return status.progress.is_final or all(now - tasks.since(task) >= monitor for task in current)
+    task_ids = status.progress.task_ids
+    if status.progress.is_final or not task_ids:
+        return True
+    summary = Summary(facts_of(tx, status.service, now))
+    judged = (item for item in summary.replicas if item.slot.newest.id in task_ids)
+    return has_worked(judged, defaults.monitor(status.service.spec.update))
 
 
 def get_status(
