@@ -25,7 +25,7 @@ from workers.manager.history import (
     stack_history,
 )
 from workers.manager.orchestrators import manual_starts, start_order
-from workers.manager.placement import exclusive
+from workers.manager.placement import exclusive, unfinished_updates
 
 Member = Deployment.Member
 # A transaction must stay small and short. It stores each spec up to four times.
@@ -207,7 +207,10 @@ def needs_retry(tx: ReadTx, service: api.Service, now: float) -> bool:
         return False
     if dependencies.is_restored(service):
         return False
-    return services.update_paused(service) or service_history.has_failed(tx, service, now)
+    is_paused = services.update_paused(service) and unfinished_updates.is_unfinished(
+        tx, service, now
+    )
+    return is_paused or service_history.has_failed(tx, service, now)
 
 
 def restore_stack(

@@ -11,8 +11,9 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import StackRevision
 from swarmd.api.releases import canaries
 from swarmd.api.releases.verdicts import Progress, Verdict
+from swarmd.api.replicas import failures
 from swarmd.api.replicas.slots import Slot
-from swarmd.api.replicas.state import PROBLEMS, State
+from swarmd.api.replicas.state import PROBLEMS, WORKING, Replica
 from swarmd.api.replicas.summary import Summary
 from swarmd.store import ReadTx, by
 from workers.manager.deployments.statuses import Status
@@ -31,9 +32,14 @@ def find_down(tx: ReadTx, service: api.Service, changed_at: float, now: float) -
     return [
         str(replica.slot.key)
         for replica in Summary(facts).replicas
-        if (replica.state in PROBLEMS or replica.state is State.BACKOFF or replica.exits.crashes)
-        and _is_kept(tx, service, replica.slot, changed_at)
+        if _is_down(replica) and _is_kept(tx, service, replica.slot, changed_at)
     ]
+
+
+def _is_down(replica: Replica) -> bool:
+    """Return whether the replica has a problem, or has yet to recover from a failure."""
+    has_failed = replica.state not in WORKING and any(map(failures.last, replica.slot.history))
+    return replica.state in PROBLEMS or has_failed or bool(replica.exits.crashes)
 
 
 def _is_kept(tx: ReadTx, service: api.Service, slot: Slot, changed_at: float) -> bool:
@@ -65,11 +71,7 @@ def apply(
     tx: ReadTx, deployment: Deployment, statuses: list[tuple[Member, Status]]
 ) -> list[tuple[Member, Status]]:
     """Replace the status of each bystander that would delay or fail the operation."""
-    excused = {
-        member.name
-        for member, status in statuses
-        if is_bystander(deployment, member) and not _is_retrying(member, status)
-    }
+    excused = {member.name for member, _ in statuses if is_bystander(deployment, member)}
     if not excused:
         return statuses
     excused -= _needed(
@@ -79,11 +81,6 @@ def apply(
         (member, _excuse(tx, member, status) if member.name in excused else status)
         for member, status in statuses
     ]
-
-
-def _is_retrying(member: Member, status: Status) -> bool:
-    is_starting = status.progress.verdict is Verdict.WAITING and not status.has_error
-    return member.change == Deployment.RETRY and is_starting and not status.has_failed_task
 
 
 def _excuse(tx: ReadTx, member: Member, status: Status) -> Status:

@@ -174,8 +174,7 @@ class Plan:
     def _plan_deploy(self) -> None:
         tx, request, deployment = self.tx, self.request, self.deployment
         earlier = history_of(tx, deployment.locks[0])
-        if earlier and earlier[-1].sequence != request.after:
-            raise Blocked(StartDeploymentResponse(other=earlier[-1]))
+        self._check_prepared(earlier)
         self.specs = {spec.annotations.name: spec for spec in request.specs}
         stacks = set(map(stack_history.stack_of, request.specs))
         if len(self.specs) < len(request.specs) or stacks - {request.subject}:
@@ -218,6 +217,17 @@ class Plan:
         excuses.limit(deployment.members, working or StackRevision(), follows_failure=has_failed)
         deployment.rollback_on_failure = request.rollback_on_failure
         self._protect(self._running_migrations())
+
+    def _check_prepared(self, earlier: Sequence[Deployment]) -> None:
+        """Have the client prepare its specs again if a deployment or removal has outdated them."""
+        tx, request = self.tx, self.request
+        if earlier and earlier[-1].sequence != request.after:
+            raise Blocked(StartDeploymentResponse(other=earlier[-1]))
+        for other in tx.deployments.find():
+            if request.subject in other.removed_stacks and not all(
+                unfinished_updates.has_references(tx, spec.task) for spec in request.specs
+            ):
+                raise Blocked(StartDeploymentResponse(other=other))
 
     def _select_env_formats(self, existing: dict[str, api.Service]) -> None:
         for name, spec in self.specs.items():

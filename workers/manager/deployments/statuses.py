@@ -18,7 +18,7 @@ from swarmd.api.releases.verdicts import Progress, Verdict
 from swarmd.api.replicas import failures
 from swarmd.api.replicas._proof import has_worked
 from swarmd.api.replicas.slots import Facts
-from swarmd.api.replicas.state import WORKING
+from swarmd.api.replicas.state import WORKING, State
 from swarmd.api.replicas.summary import Summary
 from swarmd.store import ReadTx, by
 from workers.manager import slots
@@ -108,6 +108,8 @@ def _evaluate_change(
         # An unchanged service is excused as a whole, unless another one needs it.
         down=() if member.change in (Deployment.NONE, Deployment.RETRY) else member.down,
     )
+    if status.progress.verdict is Verdict.FAILED and not _is_update(deployment, member, service):
+        return _after_rollback(tx, status, now)
     is_scaling = member.change in (Deployment.UPDATE, Deployment.SCALE)
     if is_scaling and status.progress.verdict is Verdict.CONVERGED:
         own = tx.tasks.find(by.service(service.id))
@@ -117,6 +119,17 @@ def _evaluate_change(
         ).progress.verdict is not Verdict.CONVERGED:
             return exits
     return status
+
+
+def _after_rollback(tx: ReadTx, failed: Status, now: float) -> Status:
+    """Keep waiting if a rollback has completed, and the replicas that had failed run again."""
+    if failed.service.update_status.state != api.UpdateStatus.ROLLBACK_COMPLETED:
+        return failed
+    down = Summary(facts_of(tx, failed.service, now)).not_working
+    if down and all(item.is_serving and item.state is State.FAILING for item in down):
+        progress = dataclasses.replace(failed.progress, verdict=Verdict.WAITING, is_final=False)
+        return dataclasses.replace(failed, progress=progress)
+    return dataclasses.replace(failed, headline="the restored release fails")
 
 
 def _is_update(deployment: Deployment, member: Deployment.Member, service: api.Service) -> bool:
@@ -174,6 +187,9 @@ def _evaluate(
     facts = facts_of(tx, stored, now)
     service, current = canaries.as_update(stored), list(facts.tasks)
     warning = ""
+    if is_rollback and services.update_paused(service) and Summary(facts).state in WORKING:
+        service = copy.deepcopy(service)  # it has recovered from the failure of an earlier command
+        service.update_status.state = api.UpdateStatus.UNKNOWN
     if ignores_pause and services.update_paused(service):
         keys = [int(key) if services.is_replicated(service) else key for key in down]
         view, current = verdicts.without_slots(service, current, keys)

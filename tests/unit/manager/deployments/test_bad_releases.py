@@ -7,6 +7,7 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RestoreServiceRequest
 from swarmd.api.releases import rollbacks
 from swarmd.errors import FailedPreconditionError
+from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration
 from tests.unit.manager.history.releases import client
 
@@ -101,3 +102,17 @@ async def test_repeating_a_paused_rollback_finishes_it(plane, first, again, fail
     plane.broken.clear()
     result = await again(plane)
     assert (Deployment.SUCCEEDED, [1, 1, 1]) == (result.state, plane.versions()), result.cause
+
+
+async def test_rollback_succeeds_if_a_replica_runs_again_after_a_short_outage(plane):
+    config = {"update": ONE_BY_ONE, "rollback": {"monitor": {"seconds": 8}}}
+    await plane.run(web(1, **config))
+    plane.broken.add(("web", 2))
+    deployment = await plane.begin(web(2, **config), rollback_on_failure=True)
+    for _ in range(4):
+        await plane.advance(1)
+    for _ in range(3):
+        await plane.report(plane.running(plane.service())[-1], State.FAILED)
+        await plane.advance(1)
+    result = await plane.finish(deployment)
+    assert (Deployment.ROLLED_BACK, [1, 1, 1]) == (result.state, plane.versions()), result.cause

@@ -22,6 +22,13 @@ async def crash(plane):
     await plane.wait(20)
 
 
+async def hang(plane):
+    await crash(plane)
+    plane.behaviour = lambda task: (
+        State.STARTING if task.service_annotations.name == "files" else State.RUNNING
+    )
+
+
 async def strand(plane):
     await plane.change(
         plane.node("a"), lambda node: node.spec.annotations.labels.update(disk="lost")
@@ -30,7 +37,7 @@ async def strand(plane):
     await plane.wait(20)
 
 
-@pytest.mark.parametrize("fault", [crash, strand])
+@pytest.mark.parametrize("fault", [crash, hang, strand])
 @pytest.mark.parametrize("is_needed", [False, True])
 async def test_service_that_was_down_matters_only_if_the_hotfix_needs_it(plane, fault, is_needed):
     options = {labels.DEPENDS_ON: "files=healthy"} if is_needed else {}

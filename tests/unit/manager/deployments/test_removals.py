@@ -78,3 +78,9 @@ async def test_secret_that_another_service_uses_fails_the_removal(plane, secret)
     result = await plane.finish(await plane.begin_removal(detached=True))
     assert result.cause.startswith("failed to remove secret key: ")
     assert (Deployment.FAILED, ["key", "other"]) == (result.state, remaining(plane))
+
+
+async def test_deployment_that_a_removal_has_overtaken_is_prepared_again(plane, secret):
+    request = plane.request(specs=[with_secret(member("web", 2), secret)])
+    removal = await plane.finish(await plane.begin_removal(detached=True))
+    assert removal.id == (await plane.send_request(request)).other.id

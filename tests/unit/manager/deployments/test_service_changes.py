@@ -76,3 +76,16 @@ async def test_scaling_down_waits_until_the_replicas_have_exited(plane):
     assert Deployment.RUNNING == (await plane.finish(operation, 20)).state
     plane.ignores_stop.clear()
     assert Deployment.SUCCEEDED == (await plane.finish(operation)).state
+
+
+async def test_pause_from_which_the_service_has_recovered_fails_no_later_command(plane):
+    await plane.run(member("web", 1))
+    operation = await plane.begin_update(member("web", 2))
+    await plane.crash(plane.service())
+    assert Deployment.FAILED == (await plane.finish(operation)).state
+    await plane.wait(70)
+    assert (
+        Deployment.SUCCEEDED == (await plane.finish(await plane.begin_wait(Deployment.NONE))).state
+    )
+    result = await plane.run(member("web", 2))
+    assert (Deployment.SUCCEEDED, Deployment.NONE) == (result.state, result.members[0].change)
