@@ -52,7 +52,8 @@ logging.getLogger("asyncio").addFilter(_is_from_current_loop)
 _TESTS = Path(__file__).parent
 # Directories whose files share a cluster or simulation results, and so run in one process.
 _SHARED_DIRECTORIES = ("faults/quorum", "simulation")
-_MATRIX = "faults/matrix/test_matrix.py"  # Its tests are too many for one process.
+# Files whose tests are too many for one process.
+_SPLIT_FILES = ("faults/matrix/test_matrix.py", "integration/outcomes/test_equivalent_commands.py")
 # The longest groups start first, so that none of them runs alone at the end.
 _START_FIRST = (
     "faults/quorum",
@@ -131,7 +132,7 @@ class GroupScheduling(LoadFileScheduling):
 
     def _split_scope(self, nodeid: str) -> str:
         file = nodeid.partition("::")[0].removeprefix(f"{_TESTS.name}/")
-        return nodeid if file == _MATRIX else _group_of(file)
+        return nodeid if file in _SPLIT_FILES else _group_of(file)
 
 
 @pytest.hookimpl(optionalhook=True)

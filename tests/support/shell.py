@@ -21,6 +21,9 @@ class Shell:
     node: RealNode
     directory: Path
 
+    def module(self, line):
+        return "swarmd"
+
     def popen(self, line, *python_flags, variables=None, **streams):
         environment = self.node.environment | {
             "PYTHONPATH": str(ROOT),
@@ -29,8 +32,9 @@ class Shell:
             "COLUMNS": str(COLUMNS),
             "TERM": "dumb",
         }
+        module = self.module(line)
         return subprocess.Popen(
-            [sys.executable, *python_flags, "-m", "swarmd", *shlex.split(line)],
+            [sys.executable, *python_flags, "-m", module, *shlex.split(line)],
             cwd=self.directory,
             env=environment | (variables or {}),
             stdin=subprocess.DEVNULL,

@@ -80,6 +80,8 @@ async def test_objects_of_another_stack_cannot_be_named(admin):
     assert "reload bank_web" in await deployer.refusal("NodeCalls.CallNode", open=opening)
     for name in ("Releases.ListStackRevisions", "Releases.RestoreStack"):
         await deployer.refusal(name, GetMessageClass(METHODS[name].input_type)(name="bank"))
+    await deployer.refusal("Deployments.StartRemoval", stacks=["bank"])
+    await deployer.refusal("Deployments.AwaitChanges", changes=[{"service": {"id": service.id}}])
     for action in Deployment.Action.values():
         subject = "bank_site" if action == Deployment.UPDATE_CONFIG else "bank"
         if action != Deployment.UPDATE_SECRET:

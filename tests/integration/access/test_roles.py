@@ -100,6 +100,8 @@ def test_operator_keeps_the_values_that_it_cannot_see(node, users):
         operator, "service", "update", "--env-add=A=b", "shop_web"
     )
     assert "requires the deployer role" in refusal(operator, "exec", "shop_web", "true")
+    for name in ("shop", "shop_web"):
+        assert "requires the deployer role" in refusal(operator, "rm", name)
     assert "games on " in ctl(node, "stack", "history", "shop")
     journal = ctl(node, "explain", "--last=500", "shop_web")
     assert "by games on " in journal
