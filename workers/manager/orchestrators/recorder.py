@@ -11,7 +11,7 @@ from swarmd.api import defaults, services, tasks
 from swarmd.api.releases import canaries
 from swarmd.api.replicas import failures, releases
 from swarmd.api.replicas._proof import seconds_to_proof
-from swarmd.api.replicas.state import State
+from swarmd.api.replicas.state import PROBLEMS, State
 from swarmd.api.replicas.summary import Summary
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
@@ -122,8 +122,6 @@ def _seconds_to_record(tx: ReadTx, service: api.Service, now: float) -> float | 
         return None
     monitor = defaults.monitor(service.spec.update)
     if services.update_paused(service):
-        if unfinished_updates.outdated(tx, service):
-            return None
         monitor = unfinished_updates.stable_seconds(service)
     age = abs(
         now
@@ -141,6 +139,8 @@ def _seconds_to_record(tx: ReadTx, service: api.Service, now: float) -> float | 
     summary = Summary(facts_of(tx, service, now))
     if summary.expires_at < math.inf:
         return summary.expires_at - now
+    if services.update_paused(service) and summary.state in PROBLEMS:
+        return None
     present = (
         item
         for item in summary.replicas
