@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from swarmd.api import tasks
-from swarmd.api.replicas import releases
+from swarmd.api.replicas import failures, releases
 from swarmd.api.replicas.state import WORKING, Replica, State
 
 
@@ -18,11 +18,12 @@ def seconds_to_proof(replicas: Iterable[Replica], period: float) -> float | None
         if replica.state is State.STOPPED:
             continue
         facts, task = replica.slot.facts, replica.task
-        is_working = replica.state in WORKING or replica.recycles
+        recycles = replica.recycles and not failures.has_failed(replica.slot.history[-2])
+        is_working = replica.state in WORKING or recycles
         if facts.now is None or not is_working or releases.is_outdated(task, facts.service):
             return None
         uptime = abs(facts.now - tasks.since(task))  # the clock may have been set back
-        needs_period = replica.is_serving and not replica.recycles
+        needs_period = replica.is_serving and not recycles
         waits.append(max(0.0, period - uptime) if needs_period else 0.0)
     return max(waits, default=None)
 

@@ -134,7 +134,7 @@ def test_state_expires_only_if_time_can_change_it():
     expiring = {name: case.summarize().expires_at - NOW for name, case in CASES.items()}
     assert {item for item in expiring.items() if item[1] < math.inf} == {
         ("paused", 3),
-        ("run misses one time", 3500)
+        ("run misses one time", 3500),
     }
     assert summarize(web(), [*exits(6, 4, 2), up(1)]).expires_at == NOW + 1
     finished = sources.of_node(CASES["between runs"].tasks, NOW)
