@@ -33,7 +33,7 @@ from workers.agent.tasks.task_record import TaskRecord
 from workers.manager.alerts import outages as alert_outages
 from workers.manager.control import restore, service_writes, services
 from workers.manager.data import inventory, move_steps
-from workers.manager.deployments import (
+from workers.manager.deployments import excuses, (
     changes,
     halting,
     outcomes,
@@ -574,7 +574,7 @@ def rollback_that_silently_restores_a_secret(patch):
 
 @caught_by("hotfix", "deployments", "node-crash", "partition", seed=5, services=1)
 def deployment_that_waits_for_an_unrelated_host(patch):
-    patch.setattr(statuses.Outage, "excuse", lambda self, member, status: status)
+    patch.setattr(excuses, "is_bystander", lambda deployment, member: False)
 
 
 @deployment_error("converged", seed=2)

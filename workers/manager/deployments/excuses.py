@@ -1,12 +1,11 @@
 """Judge an operation by what it changes: whatever else was already down causes only a warning."""
 
-import dataclasses
 from collections.abc import Iterable, Sequence
 from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.lifecycle import dependencies
+from swarmd.api.lifecycle import dependencies, moves
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import StackRevision
 from swarmd.api.releases import canaries
@@ -27,11 +26,9 @@ UNCHANGED: Final = (Deployment.NONE, Deployment.RETRY)
 
 def find_down(tx: ReadTx, service: api.Service, changed_at: float, now: float) -> list[str]:
     """Return the replicas that are down, and that the last change neither added nor replaces."""
-    wait = dependencies.describe_unmet(start_order.unmet_dependencies(tx, service))
-    facts = dataclasses.replace(facts_of(tx, service, now), wait=wait)
     return [
         str(replica.slot.key)
-        for replica in Summary(facts).replicas
+        for replica in Summary(facts_of(tx, service, now)).replicas
         if _is_down(replica) and _is_kept(tx, service, replica.slot, changed_at)
     ]
 
@@ -50,14 +47,27 @@ def _is_kept(tx: ReadTx, service: api.Service, slot: Slot, changed_at: float) ->
     return not is_outdated or canaries.excludes(service, task)
 
 
-def limit(members: Sequence[Member], working: StackRevision, *, follows_failure: bool) -> None:
-    """Withdraw the excuses with which a failed deployment would succeed if it were repeated."""
+def limit(
+    tx: ReadTx, members: Sequence[Member], working: StackRevision, *, follows_failure: bool
+) -> None:
+    """Settle the excuses of a deployment's services, which are listed with dependencies first.
+
+    A failed deployment must not succeed merely because it is repeated. An unchanged service that
+    waits for an excused one is excused with it.
+    """
     has_changes = any(member.change not in UNCHANGED for member in members)
+    excused = set[str]()
     for member in members:
         known = StackRevision.Member(service_id=member.service_id, revision=member.revision)
         is_retry = follows_failure or member.change == Deployment.RETRY
         if working.members.get(member.name) != known or (is_retry and not has_changes):
             del member.down[:]
+        elif member.change in UNCHANGED and (service := tx.services.get(member.service_id)):
+            if excused and not excused.isdisjoint(_holding_back(tx, service)):
+                own = tx.tasks.find(by.service(service.id))
+                member.down[:] = sorted({str(moves.slot_of(task)) for task in own})
+            if member.down:
+                excused.add(member.name)
 
 
 def is_bystander(deployment: Deployment, member: Member) -> bool:

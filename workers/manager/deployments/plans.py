@@ -214,7 +214,9 @@ class Plan:
             Deployment.FAILED,
             Deployment.CANCELLED,
         )
-        excuses.limit(deployment.members, working or StackRevision(), follows_failure=has_failed)
+        excuses.limit(
+            tx, deployment.members, working or StackRevision(), follows_failure=has_failed
+        )
         deployment.rollback_on_failure = request.rollback_on_failure
         self._protect(self._running_migrations())
 

@@ -89,3 +89,14 @@ async def test_scaling_is_judged_by_the_new_replicas(plane, command, failing, st
         result = await plane.finish(await plane.begin_update(larger, Deployment.SCALE))
     assert state == Deployment.State.Name(result.state)
     assert ("web.2" in result.warnings[0]) if result.warnings else ("web.3" in result.cause)
+
+
+async def test_service_that_waits_for_one_that_was_down_is_excused_with_it(plane):
+    thumbnails = member("thumbnails", 1, {labels.DEPENDS_ON: "files=healthy"})
+    await plane.run(files(), thumbnails, member("web", 1))
+    await strand(plane)
+    thumbnails.replicated.replicas = 2
+    await plane.apply(thumbnails)
+    result = await plane.run(files(), thumbnails, member("web", 2), **HOTFIX)
+    assert Deployment.SUCCEEDED == result.state
+    assert result.warnings[-1].endswith("waits until files is healthy")
