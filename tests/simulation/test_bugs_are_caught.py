@@ -33,13 +33,13 @@ from workers.agent.tasks.task_record import TaskRecord
 from workers.manager.alerts import outages as alert_outages
 from workers.manager.control import restore, service_writes, services
 from workers.manager.data import inventory, move_steps
-from workers.manager.deployments import excuses, (
+from workers.manager.deployments import (
     changes,
+    excuses,
     halting,
     outcomes,
     plans,
     status_cache,
-    statuses,
     tracking,
 )
 from workers.manager.dispatcher import assignments, status_updates
