@@ -21,6 +21,14 @@ def open_to_users(node: RealNode) -> None:
     node.root.chmod(0o755)
 
 
+def as_user(name: str, *command: str) -> list[str]:
+    """Wrap a command. Its capability lets the user read a private checkout, but opens no socket."""
+    return [
+        *("setpriv", f"--reuid={name}", f"--regid={name}", "--init-groups"),
+        *("--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search", *command),
+    ]
+
+
 @dataclass(frozen=True)
 class User:
     """A Unix user on the node's host."""
@@ -29,11 +37,7 @@ class User:
     name: str
 
     def argv(self, *command: str) -> list[str]:
-        """The capability lets the user read a private checkout, but opens no socket."""
-        return [
-            *("setpriv", f"--reuid={self.name}", f"--regid={self.name}", "--init-groups"),
-            *("--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search", *command),
-        ]
+        return as_user(self.name, *command)
 
     @property
     def environment(self) -> dict[str, str]:

@@ -1,0 +1,1 @@
+"""Sequences of real commands and faults on a real node. See docs/development/testing.md."""

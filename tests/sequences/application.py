@@ -1,0 +1,74 @@
+"""The programs under test: the stack `shop` and the single program `bot`.
+
+The name of a release selects its behavior, as in `v3` or `crashing-v4`.
+"""
+
+import json
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from tests.sequences.model import REPLICAS
+
+PROGRAM: Final = r"^\S*sh \S*program\.sh$"
+CHILD: Final = r"^sleep 99999$"
+STOPPING_CHILD: Final = r"^sleep 0\.4$"
+OUTAGE_FILE: Final = "outage"
+MIGRATION_LOG: Final = "migrations"
+# Each phase lasts long enough to be seen in /proc.
+_SCRIPT: Final = f"""
+cd "$(dirname "$0")"
+test -e {OUTAGE_FILE} && exit 4
+case $RELEASE in crashing-*) sleep 0.3; exit 3;; esac
+if [ $NAME = migrate ]; then sleep 1; echo $RELEASE >>{MIGRATION_LOG}; exit; fi
+trap 'sleep 0.4; exit 0' TERM
+sleep 99999 &
+wait
+"""
+
+
+def install(directory: Path) -> None:
+    (directory / "program.sh").write_text(_SCRIPT)
+    (directory / "invalid.yml").write_text("name: shop\nservices: {web: {image: host, typo: 1}}\n")
+
+
+def completed_migrations(directory: Path) -> list[str]:
+    log = directory / MIGRATION_LOG
+    return log.read_text().split() if log.exists() else []
+
+
+def write_stack(path: Path, releases: Mapping[str, str]) -> None:
+    """Write a Compose file. `worker` has the default update settings."""
+    services = {
+        name: {
+            "image": "host",
+            "network_mode": "host",
+            "command": ["/missing" if "missing" in release else "sh", f"{path.parent}/program.sh"],
+            "environment": {"NAME": name, "RELEASE": release, "SLOT": "{{.Task.Slot}}"},
+            "deploy": {"replicas": REPLICAS[name]},
+        }
+        for name, release in releases.items()
+    }
+    db, migrate, web = services["db"], services["migrate"], services["web"]
+    del db["network_mode"]  # An overlay network for all would double the CPU time of a step.
+    db["x-swarmd"] = {"data_directory": True}
+    db["deploy"]["update_config"] = {"monitor": "3s"}
+    migrate["x-swarmd"] = {"skip_on_rollback": True}
+    migrate["environment"]["SLOT"] = "1"  # The tasks of a job have no slot number.
+    migrate["depends_on"] = ["db"]
+    migrate["deploy"] = {
+        "mode": "replicated-job",
+        "restart_policy": {"condition": "on-failure", "max_attempts": 1, "delay": "1s"},
+    }
+    web["environment"]["SCHEMA"] = releases["migrate"]
+    web["depends_on"] = {
+        "db": {"condition": "service_started"},
+        "migrate": {"condition": "service_completed_successfully"},
+    }
+    web["healthcheck"] = {
+        "test": "case $$RELEASE in unhealthy-*) exit 1;; esac",
+        "interval": "2s",
+        "retries": 2,
+    }
+    web["deploy"]["update_config"] = {"order": "start-first", "monitor": "3s"}
+    path.write_text(json.dumps({"name": "shop", "services": services}))

@@ -1,0 +1,185 @@
+"""The effect of each command on the model.
+
+A function returns None if the command does not apply: it would change nothing, or the manual lets
+it wait or be refused.
+"""
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import NamedTuple
+
+from tests.sequences.model import REPLICAS, STACK, Node, Service, World, slot_of
+
+
+class Arguments(NamedTuple):
+    target: str
+    release: str
+    """A name that no earlier step has used."""
+    file: Mapping[str, str]
+    """The releases in the Compose file."""
+
+
+Effect = Callable[[World, Arguments], World | None]
+
+
+def create(world: World, args: Arguments) -> World | None:
+    if world.select(args.target):
+        return None
+    return replace(world, services={**world.services, args.target: Service(args.release, 1)})
+
+
+def remove(world: World, args: Arguments) -> World | None:
+    if not (removed := world.select(args.target)):
+        return None
+    services = {name: old for name, old in world.services.items() if name not in removed}
+    previous = world.previous if removed.keys().isdisjoint(STACK) else None
+    return replace(world, services=services, previous=previous)
+
+
+def stop(world: World, args: Arguments) -> World | None:
+    if not world.running(args.target):
+        return None
+    if slot := slot_of(args.target):
+        (service,) = world.select(args.target).values()
+        return world.with_services(args.target, stopped_slots=service.stopped_slots | {slot})
+    return world.with_services(args.target, is_stopped=True)
+
+
+def start(world: World, args: Arguments) -> World | None:
+    if not (services := world.select(args.target)):
+        return None
+    if slot := slot_of(args.target):
+        (service,) = services.values()
+        new = world.with_services(args.target, stopped_slots=service.stopped_slots - {slot})
+    else:
+        new = world.with_services(args.target, is_stopped=False, stopped_slots=frozenset())
+    return None if new.running() == world.running() or _lacks_db(new, args.target) else new
+
+
+def restart(world: World, args: Arguments) -> World | None:
+    if not _can_replace(world, args.target):
+        return None
+    if args.target != "shop":
+        return start(world, args) or (world if world.running(args.target) else None)
+    if any(service.stopped_slots for service in world.select("shop").values()):
+        return None
+    return world if world.running("shop") else start(world, args)
+
+
+def scale(count: int) -> Effect:
+    def effect(world: World, args: Arguments) -> World | None:
+        if len(world.running(args.target)) in (0, count) or not _can_replace(world, args.target):
+            return None
+        return world.with_services(args.target, replicas=count)
+
+    return effect
+
+
+def first_deploy(world: World, args: Arguments) -> World | None:
+    return None if world.releases else _apply_file(world, args.file)
+
+
+def deploy(world: World, args: Arguments) -> World | None:
+    if not _can_replace(world, "shop"):
+        return None
+    migrates = args.file["migrate"] != world.releases["migrate"]
+    return None if migrates and not world.running("web") else _apply_file(world, args.file)
+
+
+def broken_deploy(world: World, args: Arguments) -> World | None:
+    """Leave everything as it was. A rollback afterwards changes nothing."""
+    is_noticed = args.target == "migrate" or world.running(args.target)
+    if not is_noticed or world.releases.keys() != set(STACK) or not deploy(world, args):
+        return None
+    for name, release in world.releases.items():
+        if args.file[name] != release:
+            world = world.with_services(name, previous=release)
+    return replace(world, previous=world.releases)
+
+
+def rejected_deploy(world: World, args: Arguments) -> World | None:
+    return replace(world, previous=world.releases) if world.previous else None
+
+
+def update(world: World, args: Arguments) -> World | None:
+    if not _can_replace(world, args.target):
+        return None
+    return _release(world, dict.fromkeys(world.select(args.target), args.release))
+
+
+def broken_update(world: World, args: Arguments) -> World | None:
+    if not world.running(args.target) or not _can_replace(world, args.target):
+        return None
+    (service,) = world.select(args.target).values()
+    return replace(world.with_services(args.target, previous=service.release), previous=None)
+
+
+def canary(world: World, args: Arguments) -> World | None:
+    if len(world.running(args.target)) < 2 or not _can_replace(world, args.target):
+        return None
+    return world.with_services(args.target, canary=args.release)
+
+
+def promote(world: World, args: Arguments) -> World | None:
+    if not (ended := end_canary(world, args)):
+        return None
+    return _release(ended, _canaries(world, args.target)).without_history()
+
+
+def end_canary(world: World, args: Arguments) -> World | None:
+    canaries = _canaries(world, args.target)
+    if not any(map(world.running, canaries)) or _lacks_db(world, args.target):
+        return None
+    return world.with_services(args.target, canary=None).without_history()
+
+
+def roll_back(world: World, args: Arguments) -> World | None:
+    if not _can_replace(world, args.target):
+        return None
+    if args.target == "shop":
+        return _release(world, world.previous) if world.previous else None
+    ((name, service),) = world.select(args.target).items()
+    if not service.previous:
+        return None
+    return replace(_release(world, {name: service.previous}), previous=None)
+
+
+def set_node(node: Node) -> Effect:
+    return lambda world, _: world.with_node(node)
+
+
+def stop_tasks(world: World, args: Arguments) -> World:
+    return replace(world, node=Node.STOPPED, dead=world.dead.union(world.running()))
+
+
+def _canaries(world: World, target: str) -> dict[str, str]:
+    return {name: each.canary for name, each in world.select(target).items() if each.canary}
+
+
+def _lacks_db(world: World, target: str) -> bool:
+    return "web" in world.select(target) and bool(world.running("web")) and not world.running("db")
+
+
+def _can_replace(world: World, target: str) -> bool:
+    return bool(world.select(target)) and not (_canaries(world, target) or _lacks_db(world, target))
+
+
+def _release(world: World, releases: Mapping[str, str]) -> World:
+    """Change releases, and remember the old ones for a rollback."""
+    new = world
+    for name, release in releases.items():
+        if name in world.services and (old := world.services[name].release) != release:
+            new = new.with_services(name, release=release, previous=old)
+    if new.releases == world.releases:
+        return new
+    return replace(new, previous=world.releases if world.releases.keys() == set(STACK) else None)
+
+
+def _apply_file(world: World, file: Mapping[str, str]) -> World:
+    """Undo manual scaling, and keep manual stops."""
+    added = {name: Service(release, REPLICAS[name]) for name, release in file.items()}
+    world = _release(world, file)
+    for name, service in world.select("shop").items():
+        if service.replicas != REPLICAS[name]:
+            world = world.with_services(name, replicas=REPLICAS[name], previous=None)
+    return replace(world, services={**added, **world.services})

@@ -1,0 +1,51 @@
+"""The events in /proc at which a fault or a second command interrupts a command."""
+
+import re
+from collections.abc import Callable
+from typing import Final
+
+from tests.sequences import application
+from tests.sequences.processes import Process
+from tests.sequences.server import Server
+
+
+class Progress:
+    """The changes since a step began."""
+
+    def __init__(self, server: Server, line: str = "", target: str = "") -> None:
+        self.server = server
+        self.before = server.programs
+        self._line = line
+        self._target = target
+        self._started: set[Process] = set()
+
+    def clients(self) -> set[Process]:
+        return self.server.find(f"/{re.escape(self._line)}$")
+
+    def started(self) -> set[Process]:
+        """Return the target's new processes, including those that have ended since."""
+        self._started |= {
+            program
+            for program in self.server.programs - self.before
+            if not self._target or program.replica.belongs_to(self._target)
+        }
+        return self._started
+
+    def has_replaced_service(self) -> bool:
+        remaining = {program.replica.name for program in self.before & self.server.programs}
+        return any(
+            program.replica.name not in {*remaining, "migrate"} for program in self.started()
+        )
+
+
+EARLY: Final = "connected"
+"""The only moment at which the manager may not have stored the operation yet."""
+MOMENTS: Final[dict[str, Callable[[Progress], object]]] = {
+    EARLY: lambda progress: any(client.has_socket() for client in progress.clients()),
+    "stopping": lambda progress: progress.server.find(application.STOPPING_CHILD),
+    "exited": lambda progress: progress.before - progress.server.programs,
+    "started": Progress.started,
+    "migrating": lambda progress: any(new.replica.name == "migrate" for new in progress.started()),
+    "failed": lambda progress: progress.started() - progress.server.programs,
+    "replaced": Progress.has_replaced_service,
+}

@@ -1,0 +1,103 @@
+"""Choose the steps: from a list, from the enumeration, or from a seed."""
+
+import random
+import re
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from tests.sequences.faults import FAULTS
+from tests.sequences.operations import OPERATIONS, PAIRS
+from tests.sequences.player import Player
+from tests.sequences.steps import predict
+
+_OPENING: Final = ("create bot", "first-deploy")
+_DURING: Final = [name for name, fault in FAULTS.items() if fault.during_commands]
+_BETWEEN: Final = [f"!{name}" for name, fault in FAULTS.items() if fault.between_commands]
+_COMMANDS: Final = [
+    f"{name} {target}".strip() for name, row in OPERATIONS.items() for target in row.targets
+]
+_MAX_PREPARATIONS: Final = 3
+_CASES_PER_NODE: Final = 1 + len(_DURING)
+
+
+class Plan(NamedTuple):
+    """The work of one node. After a violation, a new node continues with the remaining cases."""
+
+    name: str
+    cases: Sequence[Callable[[Player], Iterator[str]]]
+    """Each yields its steps, which can depend on the outcomes of earlier ones."""
+    rootless: bool = False
+
+
+def replay(text: str, *, rootless: bool = False) -> Plan:
+    return Plan("replay", [lambda _: map(str.strip, text.split(";"))], rootless)
+
+
+def enumeration(pattern: str = "", *, rootless: bool = False) -> list[Plan]:
+    """Cross each operation with each fault, and add the pairs. The pattern selects cases."""
+    cases = [case for case in _cases() if re.search(pattern, case)]
+    chunks = [cases[at : at + _CASES_PER_NODE] for at in range(0, len(cases), _CASES_PER_NODE)]
+    return [Plan(f"from '{chunk[0]}'", list(map(_prepared, chunk)), rootless) for chunk in chunks]
+
+
+def seeded(seed: int, length: int, *, rootless: bool = False) -> Plan:
+    """Draw steps. The node of every fourth seed runs without root."""
+    rng = random.Random(seed)
+
+    def case(player: Player) -> Iterator[str]:
+        if not player.steps:
+            yield from _OPENING
+        while not player.can_play(step := _draw(rng)):
+            pass
+        yield step
+
+    return Plan(f"seed {seed}", [case] * length, rootless or seed % 4 == 0)
+
+
+def _cases() -> Iterator[str]:
+    for name, operation in OPERATIONS.items():
+        for target in operation.targets[: operation.enumerated]:
+            command = f"{name} {target}".strip()
+            yield command
+            if operation.moments:
+                yield from (f"{command} !{fault} @{operation.moments[0]}" for fault in _DURING)
+    yield from _BETWEEN
+    yield from PAIRS
+
+
+def _prepared(step: str) -> Callable[[Player], Iterator[str]]:
+    def case(player: Player) -> Iterator[str]:
+        if not player.steps:
+            yield from _OPENING
+        if "start" not in step.split():  # A stopped stack would make most cases trivial.
+            yield from filter(player.can_play, ["start shop"])
+        yield from _shortest_way(player, step)
+
+    return case
+
+
+def _shortest_way(player: Player, goal: str) -> list[str]:
+    """Search the model for the fewest commands after which a step applies."""
+    queue = deque([([], player.worlds)])
+    while queue:
+        way, worlds = queue.popleft()
+        number = len(player.steps) + len(way) + 1
+        if predict(goal, worlds, number):
+            return [*way, goal]
+        if len(way) < _MAX_PREPARATIONS:
+            results = ((command, predict(command, worlds, number)) for command in _COMMANDS)
+            queue.extend(([*way, command], after) for command, after in results if after)
+    raise AssertionError(f"no commands make '{goal}' apply")
+
+
+def _draw(rng: random.Random) -> str:
+    (special,) = rng.choices([_BETWEEN, PAIRS, None], [6, 4, 90])
+    if special:
+        return rng.choice(special)
+    (name,) = rng.choices(list(OPERATIONS), [row.weight for row in OPERATIONS.values()])
+    operation = OPERATIONS[name]
+    command = f"{name} {rng.choice(operation.targets)}".strip()
+    if operation.moments and rng.random() < 0.5:
+        return f"{command} !{rng.choice(_DURING)} @{rng.choice(operation.moments)}"
+    return command

@@ -1,0 +1,123 @@
+"""Play steps on a server, and track the states that their exit statuses allow."""
+
+from collections.abc import Sequence
+
+from tests.sequences import application
+from tests.sequences.faults import Harm
+from tests.sequences.host import Command
+from tests.sequences.judge import Judge
+from tests.sequences.model import Node, World
+from tests.sequences.moments import EARLY, MOMENTS, Progress
+from tests.sequences.operations import FOREGROUND
+from tests.sequences.server import Server, ViolationError
+from tests.sequences.steps import Call, Step, predict
+
+
+class Player:
+    def __init__(self, server: Server) -> None:
+        self.worlds = [World()]
+        self.steps: list[str] = []
+        self.missed_moments = 0
+        """How many commands ended before the moment at which they were to be interrupted."""
+        self._server = server
+        self._judge = Judge(server)
+
+    def can_play(self, text: str) -> bool:
+        return bool(predict(text, self.worlds, len(self.steps) + 1))
+
+    def play(self, text: str) -> None:
+        if not self.can_play(text):
+            raise ViolationError(f"the step does not apply\n{text}")
+        self.steps.append(text)
+        step = Step.parse(text, self.worlds[0], len(self.steps))
+        before = self._server.programs
+        self._judge.check_processes(self.worlds, "the processes changed between two steps")
+        commands = self._execute(step)
+        if not commands:
+            worlds = [step.apply(world) for world in self.worlds]
+        elif len(commands) == 1:
+            worlds = self._after_command(step, *commands)
+        else:
+            worlds = self._after_pair(step, commands)
+        has_failed = any(command.status for command in commands)
+        worlds = self._judge.settle(worlds, is_unattended=has_failed and bool(step.moment))
+        self.worlds = [world for index, world in enumerate(worlds) if world not in worlds[:index]]
+        for call, command in zip(step.calls, commands, strict=False):
+            if call.operation.restarts and (not command.status or _must_finish(step)):
+                self._judge.check_restarted(call, before)
+        self._judge.check_bystanders(step, before)
+        self._judge.check_migrations(step)
+        self._judge.check_data()
+
+    def _execute(self, step: Step) -> list[Command]:
+        """Run the commands, inject the fault, and return the commands that have an exit status."""
+        server, node = self._server, self.worlds[0].node
+        if not step.calls:
+            step.fault.inject(Progress(server), node)
+            return []
+        call, *others = step.calls
+        command = self._start(call)
+        if command.line == FOREGROUND:
+            return []
+        progress = Progress(server, command.line, call.args.target)
+        if step.moment:
+            has_come = MOMENTS[step.moment]
+            server.watch(server.patience, lambda: has_come(progress) or command.status is not None)
+            if command.status is not None:
+                self.missed_moments += 1
+        if step.fault:
+            step.fault.inject(progress, node)
+        return [server.finish(each) for each in [command, *map(self._start, others)]]
+
+    def _start(self, call: Call) -> Command:
+        host = self._server.host
+        if call.operation.deploys:
+            application.write_stack(host.directory / f"{call.args.release}.yml", call.args.file)
+        return host.start(call.format(call.operation.line, host.directory))
+
+    def _after_command(self, step: Step, command: Command) -> list[World]:
+        (call,) = step.calls
+        operation = call.operation
+        must_succeed = step.harm is Harm.NONE and _must_finish(step)
+        _check_status(call, command, must_succeed=must_succeed)
+        done = [step.apply(world) for world in self.worlds]
+        if not command.status:
+            # The start of a node does not wait for its programs.
+            if step.harm in (Harm.NONE, Harm.CLIENT) and self.worlds[0].node is not Node.STOPPED:
+                self._judge.check_processes(done, "exit status 0 without the effect")
+            return done
+        if _must_finish(step):
+            return done
+        undone = [step.fault.effect(world) for world in self.worlds]
+        worlds = done + undone
+        if step.harm is Harm.PROGRAM and (line := operation.repair or operation.undo):
+            self._server.succeed(call.format(line, self._server.host.directory))
+            worlds = done if operation.repair else undone
+        return [world.without_history() for world in worlds]
+
+    def _after_pair(self, step: Step, commands: Sequence[Command]) -> list[World]:
+        """Expect the effect of one command after the other. The second may make the first fail."""
+        first, second = commands
+        _check_status(step.calls[0], first, must_succeed=False)
+        _check_status(step.calls[1], second, must_succeed=True)
+        orders = [step.calls]
+        if step.moment == EARLY:
+            orders.append(step.calls[::-1])
+        results = [Step(calls, None, None).apply(each) for calls in orders for each in self.worlds]
+        worlds = [world.without_history() for world in results if world]
+        if not first.status:
+            self._judge.check_released(step.calls[0], self.worlds[0], first)
+            self._judge.check_processes(worlds, "exit status 0 without the effect")
+        return worlds
+
+
+def _must_finish(step: Step) -> bool:
+    is_harmless = step.harm in (Harm.NONE, Harm.CLIENT)
+    return is_harmless and step.moment != EARLY and len(step.calls) == 1
+
+
+def _check_status(call: Call, command: Command, *, must_succeed: bool) -> None:
+    if call.operation.defect and not command.status:
+        raise ViolationError(f"exit status 0 for a broken release\n{command}")
+    if must_succeed and command.status and not call.operation.defect:
+        raise ViolationError(f"a command failed\n{command}")

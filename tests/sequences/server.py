@@ -1,0 +1,85 @@
+"""A host with the application. Whenever it waits, it checks the rules that must always hold."""
+
+import threading
+import time
+from collections.abc import Callable
+from typing import Final
+
+from tests.sequences import application
+from tests.sequences.host import Command, Host
+from tests.sequences.model import Replica, describe
+from tests.sequences.processes import Process, matching, scan
+
+_POLL_SECONDS: Final = 0.1
+
+
+class ViolationError(Exception):
+    """The product contradicts the model. The first line names the rule."""
+
+
+class CancelledError(BaseException):
+    """The run was interrupted."""
+
+
+class Server:
+    def __init__(self, host: Host, patience: float, cancelled: threading.Event) -> None:
+        self.host = host
+        self.patience = patience
+        self.processes: set[Process] = set()
+        self.programs: set[Process] = set()
+        self.seen: set[Replica] = set()
+        """Every replica that has run, with each of its releases."""
+        self._cancelled = cancelled
+
+    def find(self, pattern: str) -> set[Process]:
+        return matching(self.processes, pattern)
+
+    def observe(self) -> None:
+        processes = scan(self.host.root / "proc", self.processes)
+        if processes != self.processes:
+            self.processes = processes
+            # A fork of the shell has the same command.
+            self.programs = {each for each in self.find(application.PROGRAM) if each.leads_group}
+            self.seen.update(program.replica for program in self.programs)
+            self._check_overlap()
+            self._check_schema()
+
+    def watch(self, seconds: float, until: Callable[[], object] = lambda: False) -> bool:
+        """Observe the processes, and return whether the condition became true in time."""
+        deadline = time.monotonic() + seconds
+        while True:
+            self.observe()
+            if until():
+                return True
+            if time.monotonic() > deadline:
+                return False
+            if self._cancelled.wait(_POLL_SECONDS):
+                raise CancelledError
+
+    def finish(self, command: Command) -> Command:
+        if not self.watch(self.patience, lambda: command.status is not None):
+            raise ViolationError(f"a command hangs\n{command}")
+        if "Traceback" in command.output:
+            raise ViolationError(f"a command crashed\n{command}")
+        self.observe()
+        return command
+
+    def run(self, line: str) -> Command:
+        return self.finish(self.host.start(line))
+
+    def succeed(self, line: str) -> None:
+        if (command := self.run(line)).status:
+            raise ViolationError(f"a command failed\n{command}")
+
+    def _check_overlap(self) -> None:
+        """Allow two copies only of `web`, which is start-first. A scan is not atomic."""
+        replicas = [program.replica for program in self.programs if program.is_alive()]
+        slots = [(name, slot) for name, slot, _ in replicas if name != "web"]
+        if len(slots) != len(set(slots)):
+            raise ViolationError(f"two copies at once\n{describe(replicas)}")
+
+    def _check_schema(self) -> None:
+        completed = application.completed_migrations(self.host.directory)
+        for program in self.programs:
+            if program.environment.get("SCHEMA") not in (None, *completed):
+                raise ViolationError(f"started before its migration\n{describe([program.replica])}")

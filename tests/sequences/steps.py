@@ -1,0 +1,96 @@
+"""A step, its notation, and its expected effect.
+
+stop web.2                          an operation and its target
+!power                              a fault between commands
+deploy !manager @started            a fault at a moment of the command
+deploy & rollback shop @started     a second command at that moment
+"""
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, Self
+
+from tests.sequences.effects import Arguments
+from tests.sequences.faults import FAULTS, Fault, Harm
+from tests.sequences.model import STACK, Replica, World
+from tests.sequences.moments import MOMENTS
+from tests.sequences.operations import OPERATIONS, Operation
+
+_NOTATION: Final = re.compile(r"([^!@]*)(?:!(\S+))? *(?:@(\S+))?")
+
+
+@dataclass(frozen=True)
+class Call:
+    """An operation with its arguments."""
+
+    operation: Operation
+    args: Arguments
+
+    @classmethod
+    def parse(cls, text: str, world: World, version: str) -> Self:
+        name, _, target = text.strip().partition(" ")
+        operation = OPERATIONS[name]
+        if target not in operation.targets:
+            raise KeyError(text)
+        release = f"{operation.defect}-{version}" if operation.defect else version
+        file = dict.fromkeys(STACK, version) | world.releases
+        file |= dict.fromkeys(operation.deploys, version)
+        if target in file:
+            file[target] = release
+        return cls(operation, Arguments(target, release, file))
+
+    def format(self, line: str, directory: Path) -> str:
+        target, release, _ = self.args
+        service = f"shop_{target}" if target in STACK else target
+        return line.format(target=target, service=service, release=release, directory=directory)
+
+    def apply(self, world: World) -> World | None:
+        is_possible = world.node in self.operation.nodes
+        return self.operation.effect(world, self.args) if is_possible else None
+
+    def touches(self, replica: Replica) -> bool:
+        return replica.name in self.operation.deploys or replica.belongs_to(self.args.target)
+
+
+@dataclass(frozen=True)
+class Step:
+    calls: Sequence[Call]
+    fault: Fault | None
+    moment: str | None
+
+    @classmethod
+    def parse(cls, text: str, world: World, number: int) -> Self:
+        """Parse the notation. The step's number names its releases."""
+        if not (match := _NOTATION.fullmatch(text)):
+            raise KeyError(text)
+        commands, fault, moment = match.groups()
+        calls = [
+            Call.parse(command, world, f"v{number}{suffix}")
+            for command, suffix in zip(commands.split("&"), ("", "b"), strict=False)
+            if command
+        ]
+        if len(calls) + bool(fault) != (2 if moment in MOMENTS else 1):
+            raise KeyError(text)
+        return cls(calls, FAULTS[fault] if fault else None, moment)
+
+    @property
+    def harm(self) -> Harm:
+        return self.fault.harm if self.fault else Harm.NONE
+
+    def apply(self, world: World) -> World | None:
+        """Return the state if nothing goes wrong, or None if the step does not apply."""
+        if self.fault and world.node not in self.fault.nodes:
+            return None
+        for call in self.calls:
+            if not (world := call.apply(world)):
+                return None
+        return self.fault.effect(world) if self.fault else world
+
+
+def predict(text: str, worlds: Sequence[World], number: int) -> list[World]:
+    """Return the states after a step, or none unless it applies in every possible state."""
+    step = Step.parse(text, worlds[0], number)
+    results = [step.apply(world) for world in worlds]
+    return results if all(results) else []
