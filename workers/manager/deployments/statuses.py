@@ -162,16 +162,29 @@ def cannot_progress(tx: ReadTx, status: Status, ignored: Collection[str], now: f
     return False
 
 
-def only_fails(tx: ReadTx, service: api.Service, now: float) -> bool:
-    """Return whether the current release has failed on each replica that has tried it."""
-    own = tx.tasks.find(by.service(service.id))
-    new = [task for task in own if task.spec_version == service.spec_version]
-    failed = {moves.slot_of(task) for task in new if failures.has_failed(task)}
-    monitor = defaults.monitor(service.spec.update)
-    return bool(failed) and all(
-        moves.slot_of(task) in failed and now - tasks.since(task) < monitor
-        for task in filter(tasks.is_serving, new)
-    )
+def only_fails(tx: ReadTx, service: api.Service, now: float, patience: float) -> bool:
+    """Return whether every replica with the current spec fails, or one has long had no node."""
+    facts = facts_of(tx, service, now)
+    new = [
+        task
+        for task in facts.tasks
+        if not dirty.is_dirty(service, task, facts.nodes.get(task.node_id))
+    ]
+    tried = [
+        item
+        for item in Summary(dataclasses.replace(facts, tasks=new)).replicas
+        if item.state is not State.STOPPED
+    ]
+    absent = outages.absent_slots(tx, service)  # the update does not wait for these
+    if any(
+        item.state is State.PENDING
+        and item.slot.key not in absent
+        and now - tasks.since(item.task) >= patience
+        for item in tried
+    ):
+        return True
+    failing = (State.FAILING, State.FAILED, State.UNHEALTHY)
+    return bool(tried) and all(item.state in failing for item in tried)
 
 
 def _evaluate(

@@ -109,28 +109,29 @@ def find_block(
     """
     if deployment.state != Deployment.RUNNING or deployment.ending or not deployment.locks:
         return None
-    if not for_rollback and (not deployment.detached or deployment.rollback_on_failure):
+    if for_rollback and changes.running_migrations(tx, deployment.subject):
         return None
+    current = excuses.apply(tx, deployment, StatusCache().read(tx, deployment, now, 0))
     waiting = {
         member.name: status
-        for member, status in excuses.apply(
-            tx, deployment, StatusCache().read(tx, deployment, now, 0)
-        )
+        for member, status in current
         if status.progress.verdict is Verdict.WAITING
     }
-    delay = f"no progress while {'a rollback' if for_rollback else 'another deployment'} waited"
-    if for_rollback:
-        if changes.running_migrations(tx, deployment.subject):
-            return None
-        if failing := [item for item in waiting.values() if only_fails(tx, item.service, now)]:
-            return _failure([_describe_wait(tx, status, delay) for status in failing])
+    is_unattended = deployment.detached and not deployment.rollback_on_failure
     is_recent = abs(now - times.seconds(deployment.since)) < _GIVE_WAY_SECONDS
-    blocked = {
-        name: item for name, item in waiting.items() if cannot_progress(tx, item, waiting, now)
-    }
-    if is_recent or not blocked or not _are_stuck(tx, waiting, blocked):
-        return None
-    return _failure([_describe_wait(tx, status, delay) for status in blocked.values()])
+    blocked = []
+    if is_unattended and not is_recent and _are_stuck(tx, waiting, {}):
+        blocked = [status for status in waiting.values() if status.has_error]
+    elif for_rollback:
+        blocked = [
+            status
+            for member, status in current
+            if status.progress.verdict is not Verdict.CONVERGED
+            and (not member.down or excuses.is_bystander(deployment, member))
+            and only_fails(tx, status.service, now, _GIVE_WAY_SECONDS)
+        ]
+    delay = f"no progress while {'a rollback' if for_rollback else 'another deployment'} waited"
+    return _failure([_describe_wait(tx, status, delay) for status in blocked]) if blocked else None
 
 
 @dataclass(slots=True)

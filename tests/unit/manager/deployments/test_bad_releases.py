@@ -2,6 +2,7 @@
 
 import pytest
 
+from swarmd import api
 from swarmd.api import services
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RestoreServiceRequest
@@ -73,6 +74,23 @@ async def test_deployment_gives_way_if_its_release_only_fails(plane, broken, slo
     if gives_way:
         assert Deployment.SUCCEEDED == (await plane.run(**ROLLBACK)).state
         assert [1, 1, 1] == plane.versions()
+
+
+@pytest.mark.parametrize("has_node", [True, False])
+async def test_deployment_that_starts_slowly_does_not_give_way(plane, has_node):
+    await plane.run(web(1))
+    plane.behaviour = lambda _: State.STARTING
+    new = web(2)
+    new.task.placement.constraints.extend([] if has_node else ["node.labels.disk==ssd"])
+    deployment = await plane.begin(new)
+    await plane.wait(20)
+    for task in plane.desired(plane.service()) if has_node else ():
+        status = api.TaskStatus(state=State.STARTING, err="waiting for its network")
+        await plane.send(plane.agents["a"], task, status)
+    plane.agents.clear()
+    await plane.advance(1)
+    await plane.cancel(deployment, only_if_blocked=True, for_rollback=True)
+    assert (Deployment.RUNNING if has_node else Deployment.FAILED) == plane.get(deployment).state
 
 
 async def roll_back_stack(plane):
