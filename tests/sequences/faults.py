@@ -124,8 +124,8 @@ def _program_fault(target: str) -> Fault:
 FAULTS: Final = {
     "client": _client_fault(signal.SIGKILL),
     "hangup": _client_fault(signal.SIGHUP),
-    "agent": Fault(lambda progress, _: _end_part(progress, r"-m workers\.agent$"), Harm.NONE),
-    "manager": Fault(lambda progress, _: _end_part(progress, r"-m workers\.manager$"), Harm.NONE),
+    "agent": Fault(lambda progress, _: _end_part(progress, r" workers\.agent$"), Harm.NONE),
+    "manager": Fault(lambda progress, _: _end_part(progress, r" workers\.manager$"), Harm.NONE),
     "parent": Fault(_kill_parent, Harm.NONE, _started),
     "upgrade": Fault(
         lambda progress, _: progress.server.succeed("swarmd restart"),
