@@ -21,6 +21,7 @@ class Player:
         """How many commands ended before the moment at which they were to be interrupted."""
         self._server = server
         self._judge = Judge(server)
+        self._follows_failure = False
 
     def can_play(self, text: str) -> bool:
         return bool(predict(text, self.worlds, len(self.steps) + 1))
@@ -40,6 +41,8 @@ class Player:
         else:
             worlds = self._after_pair(step, commands)
         has_failed = any(command.status for command in commands)
+        if has_failed or any(call.operation.deploys for call in step.calls):
+            self._follows_failure = has_failed
         worlds = self._judge.settle(worlds, is_unattended=has_failed and bool(step.moment))
         self.worlds = [world for index, world in enumerate(worlds) if world not in worlds[:index]]
         for call, command in zip(step.calls, commands, strict=False):
@@ -103,6 +106,12 @@ class Player:
         orders = [step.calls]
         if step.moment == EARLY:
             orders.append(step.calls[::-1])
+        if (
+            self._follows_failure
+            and step.calls[0].operation.deploys
+            and "left nothing to undo" in second.output
+        ):
+            orders = [step.calls[:1]]  # The rollback may be that of `deploy || rollback`.
         results = [Step(calls, None, None).apply(each) for calls in orders for each in self.worlds]
         worlds = [world.without_history() for world in results if world]
         if not first.status:

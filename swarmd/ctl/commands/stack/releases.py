@@ -1,7 +1,10 @@
 """The `swarmctl stack history` and `rollback` commands."""
 
+from typing import Final
+
 import click
 
+from swarmd.api import times
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.releases import deployments
@@ -16,6 +19,8 @@ from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options, deployment_options
 from swarmd.ctl.stacks import attempts
 from swarmd.ctl.swarmkit import older_stacks
+
+_SCRIPT_SECONDS: Final = 300.0
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl stack history shop")
@@ -93,9 +98,17 @@ async def _follows_failure(control: Control, name: str) -> bool:
         recent = (await list_deployments(control, name))[-2:]
     except UnsupportedError:
         return False
-    # A deployment that waited for the failed one has taken the lock first.
-    has_failed = any(item.cause and not deployments.is_active(item) for item in recent)
-    return has_failed and deployments.is_active(recent[-1])
+    return _has_overtaken(recent)
+
+
+def _has_overtaken(recent: list[Deployment]) -> bool:
+    """Return whether a deployment took the lock between a failure and its script's rollback."""
+    match recent:
+        case [failed, active] if failed.cause and deployments.is_active(active):
+            gap = times.seconds(active.meta.created_at) - times.seconds(failed.since)
+            return gap < _SCRIPT_SECONDS
+        case _:
+            return False
 
 
 async def _revision_to_keep(control: Control, name: str) -> int:
