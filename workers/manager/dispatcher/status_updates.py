@@ -7,7 +7,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import tasks, times
+from swarmd.api import conditions, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import node_loss, restarts
 from swarmd.api.task_labels import TaskLabel
@@ -176,6 +176,12 @@ def apply_status(task: api.Task, status: api.TaskStatus, manager_id: str, now: f
     is_boot_result = TaskLabel.AWAITS_BOOT.read(task) and after.state > api.TaskState.RUNNING
     node_loss.mark_unknown_outcome(task, after)
     is_late_success = after.state == _COMPLETE and node_loss.is_unresolved_migration(task)
+    count = conditions.local_restarts(after)
+    if after.state < before.state == api.TaskState.RUNNING and count > conditions.local_restarts(
+        before
+    ):
+        after.CopyFrom(before)  # the agent is starting it again, which an update has to know
+        conditions.set_local_restarts(after, count)
     if before.state > after.state and not (is_boot_result or is_late_success):
         return False  # the report is outdated, since states only advance
     after.applied_by = before.applied_by

@@ -25,6 +25,7 @@ from swarmd.api import conditions, defaults, nodes, services, tasks, times
 from swarmd.api.conditions import UpdateCondition
 from swarmd.api.lifecycle import moves, reloads, restarts
 from swarmd.api.replicas import failures, overlap, traits
+from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.api.tasks import Impairment
 from workers.manager.orchestrators.new_task import belongs_to_update
@@ -72,6 +73,7 @@ _MESSAGES: Final = {
     UpdateState.ROLLBACK_PAUSED: "rollback paused",
 }
 _REPORT_SECONDS: Final = 2.0  # for an agent to report its exits after it has connected
+_OUTAGE_SECONDS: Final = 30.0  # by which a restart of the manager can delay that report
 _IN_TRANSITION: Final = (api.NodeStatus.State.UNKNOWN, api.NodeStatus.State.DISCONNECTED)
 _FAILURES: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
 
@@ -265,12 +267,23 @@ class Rollout:
             self._failing[task.id] = tasks.since(task)
         if tasks.is_running(task):
             self.last_running[task.id] = task
-            if reloads.has_failed(task):
+            if reloads.has_failed(task) or self._crashed_unobserved(task):
                 self._failed[task.id] = None
         elif not tasks.is_terminal(task):
             self.last_running[task.id] = None
         elif self._has_failed(key, task, slot) and self._exited_early(task):
             self._failed[task.id] = None
+
+    def _crashed_unobserved(self, task: api.Task) -> bool:
+        """Return whether the agent has restarted the task after short runs, without a manager."""
+        count = conditions.local_restarts(task.status)
+        if not count or not services.update_in_progress(self.service):
+            return False
+        average = (tasks.since(task) - tasks.created(task)) / count
+        min_uptime = options.of_task(task).min_uptime
+        return average < (
+            self._failure_window + _OUTAGE_SECONDS if min_uptime is None else min_uptime
+        )
 
     def _find_retrial(self, key: Key, new_tasks: Slot, slot: Sequence[api.Task]) -> api.Task | None:
         """Return the restart of a new task whose end has shown nothing about the release."""

@@ -2,9 +2,11 @@
 
 import pytest
 
-from swarmd.api import labels, services
+from swarmd import api
+from swarmd.api import conditions, labels, services
 from swarmd.api.lifecycle import switching
 from swarmd.api.protos.deployments_pb2 import Deployment
+from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration, release
 
 AFTER_DB = {labels.DEPENDS_ON: "db=healthy"}
@@ -89,3 +91,15 @@ async def test_pause_from_which_the_service_has_recovered_fails_no_later_command
     )
     result = await plane.run(member("web", 2))
     assert (Deployment.SUCCEEDED, Deployment.NONE) == (result.state, result.members[0].change)
+
+
+@pytest.mark.parametrize("state", [State.PREPARING, State.RUNNING])
+async def test_crash_that_the_agent_handled_without_a_manager_fails_the_update(plane, state):
+    await plane.run(member("web", 1))
+    operation = await plane.begin_update(member("web", 2))
+    await plane.start_leader()
+    await plane.connect("a")
+    status = api.TaskStatus(state=state)
+    conditions.set_local_restarts(status, 1)
+    await plane.send(plane.agents["a"], plane.running(plane.service())[0], status)
+    assert "update paused" in (await plane.finish(operation)).cause
