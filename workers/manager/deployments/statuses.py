@@ -86,7 +86,8 @@ def get_status(
         return None
     if deployment.action in (Deployment.START, Deployment.RESTART) and not member.change:
         return None
-    if member.stopped or deployment.action == Deployment.STOP:
+    is_started = deployment.action == Deployment.DEPLOY and not stopping.is_stopped(service.spec)
+    if (member.stopped and not is_started) or deployment.action == Deployment.STOP:
         return _evaluate_stop(tx, service, member)
     if member.HasField("replica"):
         return Status(service, replicas.evaluate(tx, member, service), headline="failed to start")

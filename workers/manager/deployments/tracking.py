@@ -92,9 +92,11 @@ def _find_change(tx: ReadTx, deployment: Deployment, member: Member) -> Fail | N
         if last.number != member.revision and last.note.cause != RevisionNote.AUTOMATIC_ROLLBACK:
             author = last.note.origin.author or "another client"
             return Fail(f"{author} changed {member.name}", is_interrupted=True)
-    is_left_alone = is_bystander or (deployment.action == Deployment.DEPLOY and not member.change)
+    may_switch = is_bystander or (
+        deployment.action == Deployment.DEPLOY and (member.stopped or not member.change)
+    )
     has_switched = not member.pending and stopping.is_stopped(service.spec) != member.stopped
-    if has_switched and not is_left_alone:
+    if has_switched and not may_switch:
         return Fail(f"another client {'started' if member.stopped else 'stopped'} {member.name}")
     return None
 

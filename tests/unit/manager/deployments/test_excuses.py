@@ -100,3 +100,12 @@ async def test_service_that_waits_for_one_that_was_down_is_excused_with_it(plane
     result = await plane.run(files(), thumbnails, member("web", 2), **HOTFIX)
     assert Deployment.SUCCEEDED == result.state
     assert result.warnings[-1].endswith("waits until files is healthy")
+
+
+async def test_starting_a_stopped_service_does_not_undo_the_deployment(plane):
+    await plane.run(member("worker", 1), member("web", 1))
+    await plane.apply(stopping.stopped(plane.service("worker").spec))
+    deployment = await plane.begin(member("worker", 2), member("web", 2), **HOTFIX)
+    await plane.apply(stopping.started(plane.service("worker").spec))
+    assert Deployment.SUCCEEDED == (await plane.finish(deployment)).state
+    assert ([2], [2]) == (plane.versions(), plane.versions("worker"))
