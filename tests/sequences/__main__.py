@@ -32,7 +32,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--nodes", type=int, default=Runner.nodes, metavar="N", help="default: %(default)s")
     add("--release", default="", help="a version or commit to test instead of the working tree")
     add("--rootless", action="store_true", help="run every node as a regular user")
-    add("--patience", type=float, default=Runner.patience, help="seconds; default: %(default)s")
+    add("--timeout", type=float, default=Runner.timeout, help="seconds; default: %(default)s")
     add("-v", "--verbose", action="store_true", help="print each step")
     return parser
 
@@ -51,7 +51,7 @@ def main() -> int:
         parser.error(reason)
     namespaces.create(namespaces.MOUNT)
     mounts.hide_node()
-    return 1 if Runner(args.nodes, args.release, args.patience, args.verbose).run(selected) else 0
+    return 1 if Runner(args.nodes, args.release, args.timeout, args.verbose).run(selected) else 0
 
 
 if __name__ == "__main__":

@@ -45,7 +45,7 @@ def _end(progress: Progress, processes: Collection[Process], number: int = signa
     for process in processes:
         process.send(number)
     server = progress.server
-    if not server.watch(server.patience, lambda: server.processes.isdisjoint(processes)):
+    if not server.watch(server.timeout, lambda: server.processes.isdisjoint(processes)):
         raise ViolationError(f"a process ignores {signal.Signals(number).name}")
 
 

@@ -41,7 +41,7 @@ class Judge:
         An operation is unattended if its client may have exited before its end.
         """
         server = self._server
-        deadline = time.monotonic() + server.patience
+        deadline = time.monotonic() + server.timeout
         pause = 2 if is_unattended else 0.3
         while True:
             server.watch(deadline - time.monotonic(), lambda: self._matching(worlds))

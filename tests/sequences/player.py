@@ -65,7 +65,7 @@ class Player:
         progress = Progress(server, command.line, call.args.target)
         if step.moment:
             has_come = MOMENTS[step.moment]
-            server.watch(server.patience, lambda: has_come(progress) or command.status is not None)
+            server.watch(server.timeout, lambda: has_come(progress) or command.status is not None)
             if command.status is not None:
                 self.missed_moments += 1
         if step.fault:

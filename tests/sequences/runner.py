@@ -30,7 +30,7 @@ class Runner:
     nodes: int = 8
     release: str = ""
     """A version or commit to test instead of the working tree."""
-    patience: float = 150
+    timeout: float = 150
     """The seconds for a command to end, and for the node to settle."""
     verbose: bool = False
     keeps_failed_hosts: bool = True
@@ -73,7 +73,7 @@ class Runner:
         directory = Path(tempfile.mkdtemp(prefix="sequence-"))
         application.install(directory)
         host = Host(directory, self._installation, rootless=plan.rootless)
-        server = Server(host, self.patience, self._cancelled)
+        server = Server(host, self.timeout, self._cancelled)
         player = Player(server)
         with contextlib.ExitStack() as cleanup:
             cleanup.callback(shutil.rmtree, directory)

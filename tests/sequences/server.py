@@ -22,9 +22,9 @@ class CancelledError(BaseException):
 
 
 class Server:
-    def __init__(self, host: Host, patience: float, cancelled: threading.Event) -> None:
+    def __init__(self, host: Host, timeout: float, cancelled: threading.Event) -> None:
         self.host = host
-        self.patience = patience
+        self.timeout = timeout
         self.processes: set[Process] = set()
         self.programs: set[Process] = set()
         self.seen: set[Replica] = set()
@@ -57,7 +57,7 @@ class Server:
                 raise CancelledError
 
     def finish(self, command: Command) -> Command:
-        if not self.watch(self.patience, lambda: command.status is not None):
+        if not self.watch(self.timeout, lambda: command.status is not None):
             raise ViolationError(f"a command hangs\n{command}")
         if "Traceback" in command.output:
             raise ViolationError(f"a command crashed\n{command}")

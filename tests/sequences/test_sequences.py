@@ -58,7 +58,7 @@ def test_seeds():
     ids=["doubled-program", "no-rollback-after-reboot"],
 )
 def test_known_fault_is_detected(steps, violation):
-    runner = Runner(release="0.6.0", patience=60, keeps_failed_hosts=False)
+    runner = Runner(release="0.6.0", timeout=60, keeps_failed_hosts=False)
     (failure,) = runner.run([plans.replay(steps)])
     assert violation in failure.splitlines()[0]
     assert failure.endswith(f"--replay '{steps}' --release 0.6.0")

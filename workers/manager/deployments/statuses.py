@@ -163,7 +163,7 @@ def cannot_progress(tx: ReadTx, status: Status, ignored: Collection[str], now: f
     return False
 
 
-def only_fails(tx: ReadTx, service: api.Service, now: float, patience: float) -> bool:
+def only_fails(tx: ReadTx, service: api.Service, now: float, timeout: float) -> bool:
     """Return whether every replica with the current spec fails, or one has long had no node."""
     facts = facts_of(tx, service, now)
     new = [
@@ -180,7 +180,7 @@ def only_fails(tx: ReadTx, service: api.Service, now: float, patience: float) ->
     if any(
         item.state is State.PENDING
         and item.slot.key not in absent
-        and now - tasks.since(item.task) >= patience
+        and now - tasks.since(item.task) >= timeout
         for item in tried
     ):
         return True
