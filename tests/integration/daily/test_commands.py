@@ -3,7 +3,6 @@
 import json
 import os
 import re
-import signal
 import socket
 import sys
 
@@ -158,11 +157,8 @@ def test_guessed_name_does_not_take_over_another_directory(node, shell):
 
 def test_status_without_a_manager(node, shell):
     wait(lambda: "shop_web" in json.dumps(node.report))
-    os.kill(pid := node.worker_pid("manager"), signal.SIGSTOP)
-    try:
+    with node.hung("manager"):
         verdict, *rows = shell.run("status --check", 4).splitlines()
-    finally:
-        os.kill(pid, signal.SIGCONT)
     assert "the manager is not responding" in verdict
     assert ["shop_web", "running", "2/2"] in [row.split()[:3] for row in rows]
 

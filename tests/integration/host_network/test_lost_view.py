@@ -10,15 +10,12 @@ from tests.support.two_hosts import ask
 
 def test_agent_restart_without_the_file_and_without_a_manager(site):
     app, web, node = site.task("app"), site.task("web"), site.second
-    manager, tasks = site.first.worker_pid("manager"), site.first.running()
-    os.kill(manager, signal.SIGSTOP)
-    try:
+    tasks = site.first.running()
+    with site.first.hung("manager"):
         StateDir(node.state_dir).discovery.unlink()
         os.kill(node.worker_pid("agent"), signal.SIGKILL)
         wait(lambda: "the saved routing view is missing" in node.log, "the new agent")
         assert ("web", "app") == (ask(app, "web", 80), ask(web, "app", 81))
         assert "web" == ask(site.client, site.first.host.address)
-    finally:
-        os.kill(manager, signal.SIGCONT)
     site.wait_healthy()
     assert tasks == site.first.running()

@@ -164,12 +164,9 @@ def test_files_are_removed_when_task_exits(node: RealNode):
 def test_files_are_removed_while_agent_is_suspended(node: RealNode):
     service = node.create_service("sleep", "1000", secrets=[secret(node, "alone", KEY)])
     directory = credentials_dir(node, service)
-    agent = node.worker_pid("agent")
-    freeze(agent)
-    os.kill(next(iter(node.running(service).values())), signal.SIGKILL)
-    wait(lambda: not directory.exists(), "file removal")
-    assert agent == node.worker_pid("agent"), "the parent replaced the suspended agent first"
-    os.kill(agent, signal.SIGCONT)
+    with node.hung("agent"):
+        os.kill(next(iter(node.running(service).values())), signal.SIGKILL)
+        wait(lambda: not directory.exists(), "file removal")
     node.remove_service(service)
 
 

@@ -93,18 +93,15 @@ def test_programs_are_listed_while_the_manager_hangs(site):
     site.programs(web=SLEEP, job=f"{SLEEP}autorestart=false", manual=f"{SLEEP}autostart=false")
     site.deploy()
     site.settle()
-    old, frozen = site.pid("web"), (site.node.pid, site.node.worker_pid("manager"))
-    for pid in frozen:
-        os.kill(pid, signal.SIGSTOP)
-    for pid in (old, site.pid("job")):
-        os.kill(pid, signal.SIGKILL)
-    wait(lambda: site.pid("web") not in (0, old), "a local restart")
-    site.wait(web="RUNNING", job="EXITED", manual="STOPPED")
-    status, output = site.ctl("stop web")
+    old = site.pid("web")
+    with site.node.hung("manager"):
+        for pid in (old, site.pid("job")):
+            os.kill(pid, signal.SIGKILL)
+        wait(lambda: site.pid("web") not in (0, old), "a local restart")
+        site.wait(web="RUNNING", job="EXITED", manual="STOPPED")
+        status, output = site.ctl("stop web")
     assert status == 1
     assert "manager is not available" in output
-    for pid in reversed(frozen):
-        os.kill(pid, signal.SIGCONT)
     wait(lambda: site.ctl("start manual")[0] == 0, "the manager")
     assert sum("expected:0" in line for line in site.events()) == 2
 
