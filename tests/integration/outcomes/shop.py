@@ -10,6 +10,7 @@ from tests.support.shell import Shell
 
 PROGRAM = """
 for fault in $NAME $NAME.$SLOT $NAME-$RELEASE; do test -e broken-$fault && exit 3; done
+test "$1" = check -a -e unready-$NAME && touch checked-$NAME && exit 1
 test $NAME = migrate -o "$1" = check && exit 0
 trap 'touch stopping-$NAME; while test -e slow-$NAME; do sleep 0.1; done; exit 0' TERM
 sleep 1d & wait

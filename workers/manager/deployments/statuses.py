@@ -109,6 +109,8 @@ def _evaluate_change(
         # An unchanged service is excused as a whole, unless another one needs it.
         down=() if member.change in (Deployment.NONE, Deployment.RETRY) else member.down,
     )
+    if member.change == Deployment.START_SERVICE and _is_retrying(tx, status, deployment):
+        return _as_waiting(status)
     if status.progress.verdict is Verdict.FAILED and not _is_update(deployment, member, service):
         return _after_rollback(tx, status, now)
     is_scaling = member.change in (Deployment.UPDATE, Deployment.SCALE)
@@ -122,14 +124,32 @@ def _evaluate_change(
     return status
 
 
+def _is_retrying(tx: ReadTx, status: Status, deployment: Deployment) -> bool:
+    """Return whether the last failure preceded the command, and the next attempts are under way."""
+    task = status.progress.failed_task
+    return (
+        status.progress.verdict is Verdict.FAILED
+        and task is not None
+        and tasks.is_terminal(task)
+        and tasks.since(task) < times.seconds(deployment.since)
+        and not services.is_job(status.service)
+        and not services.update_paused(status.service)
+        and not manual_starts.find_down(tx, status.service)
+    )
+
+
+def _as_waiting(status: Status) -> Status:
+    progress = dataclasses.replace(status.progress, verdict=Verdict.WAITING, is_final=False)
+    return dataclasses.replace(status, progress=progress)
+
+
 def _after_rollback(tx: ReadTx, failed: Status, now: float) -> Status:
     """Keep waiting if a rollback has completed, and the replicas that had failed run again."""
     if failed.service.update_status.state != api.UpdateStatus.ROLLBACK_COMPLETED:
         return failed
     down = Summary(facts_of(tx, failed.service, now)).not_working
     if down and all(item.is_serving and item.state is State.FAILING for item in down):
-        progress = dataclasses.replace(failed.progress, verdict=Verdict.WAITING, is_final=False)
-        return dataclasses.replace(failed, progress=progress)
+        return _as_waiting(failed)
     return dataclasses.replace(failed, headline="the restored release fails")
 
 
