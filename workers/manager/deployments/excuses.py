@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from swarmd import api
-from swarmd.api import tasks
+from swarmd.api import services, tasks
 from swarmd.api.lifecycle import dependencies, moves
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import StackRevision
@@ -84,9 +84,7 @@ def apply(
     excused = {member.name for member, _ in statuses if is_bystander(deployment, member)}
     if not excused:
         return statuses
-    excused -= _needed(
-        tx, (item.service for member, item in statuses if member.name not in excused)
-    )
+    excused -= _needed(tx, [item for item in statuses if item[0].name not in excused])
     return [
         (member, _excuse(tx, member, status) if member.name in excused else status)
         for member, status in statuses
@@ -105,20 +103,25 @@ def _excuse(tx: ReadTx, member: Member, status: Status) -> Status:
     return Status(status.service, Progress(Verdict.CONVERGED, 0, 0, is_final=True), warning)
 
 
-def _needed(tx: ReadTx, dependents: Iterable[api.Service]) -> set[str]:
+def _needed(tx: ReadTx, dependents: Iterable[tuple[Member, Status]]) -> set[str]:
     """Return the names of the services that hold back one of these, directly or not."""
-    needed, queue = set[str](), list(dependents)
+    needed = set[str]()
+    queue = [(status.service, member.change == Deployment.SCALE) for member, status in dependents]
     while queue:
-        for name in _holding_back(tx, queue.pop()) - needed:
+        service, only_scales = queue.pop()
+        for name in _holding_back(tx, service, only_scales=only_scales) - needed:
             needed.add(name)
-            queue += tx.services.find(by.name(name))
+            queue += ((other, False) for other in tx.services.find(by.name(name)))
     return needed
 
 
-def _holding_back(tx: ReadTx, service: api.Service) -> set[str]:
+def _holding_back(tx: ReadTx, service: api.Service, *, only_scales: bool = False) -> set[str]:
+    """Return the unmet dependencies that matter. Scaling ignores an update that has not begun."""
     if not (unmet := set(start_order.unmet_dependencies(tx, service))):
         return unmet
-    if not start_order.may_update(tx, service, unfinished_updates.outdated(tx, service)):
+    awaits_update = not only_scales or services.update_in_progress(service)
+    outdated = unfinished_updates.outdated(tx, service)
+    if awaits_update and not start_order.may_update(tx, service, outdated):
         return unmet
     return unmet.intersection(
         name

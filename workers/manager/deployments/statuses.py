@@ -105,7 +105,7 @@ def _evaluate_change(
         times.seconds(deployment.since),
         now,
         is_rollback=not _is_update(deployment, member, service),
-        ignores_pause=member.change in (Deployment.START_SERVICE, Deployment.SCALE),
+        change=member.change,
         # An unchanged service is excused as a whole, unless another one needs it.
         down=() if member.change in (Deployment.NONE, Deployment.RETRY) else member.down,
     )
@@ -215,12 +215,12 @@ def _evaluate(
     now: float,
     *,
     is_rollback: bool,
-    ignores_pause: bool = False,
+    change: Deployment.Change.ValueType = Deployment.NONE,
     down: Collection[str] = (),
 ) -> Status:
     facts = facts_of(tx, stored, now)
     service, current = canaries.as_update(stored), list(facts.tasks)
-    warning = ""
+    warning, ignores_pause = "", change in (Deployment.START_SERVICE, Deployment.SCALE)
     if is_rollback and services.update_paused(service) and Summary(facts).state in WORKING:
         service = copy.deepcopy(service)  # it has recovered from the failure of an earlier command
         service.update_status.state = api.UpdateStatus.UNKNOWN
@@ -278,7 +278,7 @@ def _evaluate(
         unmet = dependencies.describe_unmet(start_order.unmet_dependencies(tx, stored))
         warning = f"{service.spec.annotations.name} runs its previous release: the new one {unmet}"
         warning = "; ".join((warning, *superseded_warnings(working, tx.secrets.find())))
-    elif not stored.HasField("update_status") and _awaits_update(tx, stored, current):
+    elif change != Deployment.SCALE and _awaits_update(tx, stored, current):
         progress = dataclasses.replace(progress, verdict=Verdict.WAITING, is_final=False)
     elif services.is_per_node(service) and not (progress.desired or progress.is_final or down):
         warning = f"{service.spec.annotations.name} has no tasks yet: no available node is suitable"
@@ -313,7 +313,7 @@ def _as_completed(task: api.Task) -> api.Task:
 
 def _awaits_update(tx: ReadTx, service: api.Service, current: Iterable[api.Task]) -> bool:
     """Return whether the service only seems to have converged, because its update has not begun."""
-    if services.is_job(service):
+    if services.is_job(service) or service.HasField("update_status"):
         return False
     for task in current:
         node = tx.nodes.get(task.node_id)

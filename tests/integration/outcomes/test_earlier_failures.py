@@ -1,4 +1,4 @@
-"""A start is judged by the attempt that is under way, not by the crashes before it."""
+"""Starting and scaling are judged by their own effect, not by earlier failures."""
 
 import pytest
 
@@ -21,3 +21,20 @@ def test_start_follows_the_current_attempt(shop, line, crashes, outcome):
         shop.file("unready-db").unlink()
         output += client.stdout.read()
     assert outcome == (client.returncode, shop.state("db")), output
+
+
+def test_scaling_ignores_a_release_that_waits_for_its_migration(shop):
+    shop.file("broken-migrate").touch()
+    shop.run("service run shop_migrate", 1)
+    shop.run("service update --env-add RELEASE=2 shop_web", 1)
+    assert "runs its previous release" in shop.run("service scale shop_web=3")
+    assert [1, 1, 1] == shop.releases()
+
+
+def test_only_new_replicas_need_a_failed_dependency(shop):
+    shop.break_down("db")
+    shop.run("service update --env-add RELEASE=2 shop_web", 1)
+    assert "shop_db" in shop.run("service scale shop_web=1")
+    assert [1] == shop.releases()
+    shop.run("service scale shop_web=2", 1)
+    assert [1] == shop.releases()
