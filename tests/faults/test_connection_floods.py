@@ -47,7 +47,7 @@ async def open_idle_connections(
     async def connect() -> None:
         with contextlib.suppress(OSError):  # the server may evict it immediately
             _, writer = await asyncio.open_connection(host, int(port), ssl=context)
-            stack.callback(writer.close)
+            stack.callback(writer.transport.abort)  # a TLS shutdown could outlast the event loop
 
     for _ in range(count // 20):
         await asyncio.gather(*(connect() for _ in range(20)))
