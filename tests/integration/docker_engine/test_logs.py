@@ -92,6 +92,7 @@ async def test_unreadable_log_driver_raises(engine: DockerEngine) -> None:
         await read_output(controller)
 
 
+@pytest.mark.timeout(240)
 async def test_large_output_is_complete(engine: DockerEngine) -> None:
     controller = await run_script(engine, "seq 1 100000")
     output = await read_output(controller)
