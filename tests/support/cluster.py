@@ -43,7 +43,7 @@ from swarmd.errors import OutOfSequenceError
 from swarmd.rpc.channel import fetch_server_certificate
 from swarmd.state import mirror
 from swarmd.state.state_dir import StateDir, supervisord_socket, usual_supervisord_socket
-from tests.fakes.running_node import freeze, is_alive
+from tests.fakes.running_node import is_alive
 from tests.support import builders, cgroups, fork_client, node_registry
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
@@ -239,16 +239,6 @@ class RealNode:
             if process["name"] == name
         )
         return next(pids, None) or 0
-
-    @contextlib.contextmanager
-    def hung(self, name: str) -> Iterator[None]:
-        """Suspend a subprocess until the block exits, and the parent, which would replace it."""
-        with contextlib.ExitStack() as stack:
-            for pid in (self.pid, self.worker_pid(name)):
-                assert pid, f"the {name} is not running"
-                freeze(pid)
-                stack.callback(os.kill, pid, signal.SIGCONT)
-            yield
 
     def is_ready(self, pid: int = 0) -> bool:
         report = self.report

@@ -12,6 +12,7 @@ import pytest
 from swarmd.rpc.json_calls import MAX_REQUEST_BYTES
 from tests.support.advice import follow
 from tests.support.cluster import RealNode, wait
+from tests.support.quorum import suspend
 from tests.support.shell import Shell
 from tests.support.unix_users import User, open_to_users
 
@@ -157,7 +158,7 @@ def test_guessed_name_does_not_take_over_another_directory(node, shell):
 
 def test_status_without_a_manager(node, shell):
     wait(lambda: "shop_web" in json.dumps(node.report))
-    with node.hung("manager"):
+    with suspend([node.pid, node.worker_pid("manager")]):
         verdict, *rows = shell.run("status --check", 4).splitlines()
     assert "the manager is not responding" in verdict
     assert ["shop_web", "running", "2/2"] in [row.split()[:3] for row in rows]

@@ -5,13 +5,14 @@ import signal
 
 from swarmd.state.state_dir import StateDir
 from tests.support.cluster import wait
+from tests.support.quorum import suspend
 from tests.support.two_hosts import ask
 
 
 def test_agent_restart_without_the_file_and_without_a_manager(site):
     app, web, node = site.task("app"), site.task("web"), site.second
     tasks = site.first.running()
-    with site.first.hung("manager"):
+    with suspend([site.first.pid, site.first.worker_pid("manager")]):
         StateDir(node.state_dir).discovery.unlink()
         os.kill(node.worker_pid("agent"), signal.SIGKILL)
         wait(lambda: "the saved routing view is missing" in node.log, "the new agent")

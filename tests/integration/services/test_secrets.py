@@ -12,6 +12,7 @@ import pytest
 from swarmd import api
 from tests.fakes.running_node import freeze
 from tests.support.cluster import RealNode, wait
+from tests.support.quorum import suspend
 
 KEY = b"correct-horse-battery-staple"
 PLAIN = b"listen 8080\n"
@@ -164,7 +165,7 @@ def test_files_are_removed_when_task_exits(node: RealNode):
 def test_files_are_removed_while_agent_is_suspended(node: RealNode):
     service = node.create_service("sleep", "1000", secrets=[secret(node, "alone", KEY)])
     directory = credentials_dir(node, service)
-    with node.hung("agent"):
+    with suspend([node.pid, node.worker_pid("agent")]):
         os.kill(next(iter(node.running(service).values())), signal.SIGKILL)
         wait(lambda: not directory.exists(), "file removal")
     node.remove_service(service)

@@ -9,6 +9,7 @@ import psutil
 import pytest
 
 from tests.support.cluster import wait
+from tests.support.quorum import suspend
 from tests.support.supervisor_site import PASSWORD, SLEEP
 
 pytestmark = pytest.mark.timeout(300)
@@ -94,7 +95,7 @@ def test_programs_are_listed_while_the_manager_hangs(site):
     site.deploy()
     site.settle()
     old = site.pid("web")
-    with site.node.hung("manager"):
+    with suspend([site.node.pid, site.node.worker_pid("manager")]):
         for pid in (old, site.pid("job")):
             os.kill(pid, signal.SIGKILL)
         wait(lambda: site.pid("web") not in (0, old), "a local restart")

@@ -110,7 +110,7 @@ def _evaluate_change(
         down=() if member.change in (Deployment.NONE, Deployment.RETRY) else member.down,
     )
     if member.change == Deployment.START_SERVICE and _is_retrying(tx, status, deployment):
-        return _as_waiting(status)
+        return dataclasses.replace(status, progress=_as_waiting(status.progress))
     if status.progress.verdict is Verdict.FAILED and not _is_update(deployment, member, service):
         return _after_rollback(tx, status, now)
     is_scaling = member.change in (Deployment.UPDATE, Deployment.SCALE)
@@ -138,9 +138,8 @@ def _is_retrying(tx: ReadTx, status: Status, deployment: Deployment) -> bool:
     )
 
 
-def _as_waiting(status: Status) -> Status:
-    progress = dataclasses.replace(status.progress, verdict=Verdict.WAITING, is_final=False)
-    return dataclasses.replace(status, progress=progress)
+def _as_waiting(progress: Progress) -> Progress:
+    return dataclasses.replace(progress, verdict=Verdict.WAITING, is_final=False)
 
 
 def _after_rollback(tx: ReadTx, failed: Status, now: float) -> Status:
@@ -149,7 +148,7 @@ def _after_rollback(tx: ReadTx, failed: Status, now: float) -> Status:
         return failed
     down = Summary(facts_of(tx, failed.service, now)).not_working
     if down and all(item.is_serving and item.state is State.FAILING for item in down):
-        return _as_waiting(failed)
+        return dataclasses.replace(failed, progress=_as_waiting(failed.progress))
     return dataclasses.replace(failed, headline="the restored release fails")
 
 
@@ -279,7 +278,7 @@ def _evaluate(
         warning = f"{service.spec.annotations.name} runs its previous release: the new one {unmet}"
         warning = "; ".join((warning, *superseded_warnings(working, tx.secrets.find())))
     elif change != Deployment.SCALE and _awaits_update(tx, stored, current):
-        progress = dataclasses.replace(progress, verdict=Verdict.WAITING, is_final=False)
+        progress = _as_waiting(progress)
     elif services.is_per_node(service) and not (progress.desired or progress.is_final or down):
         warning = f"{service.spec.annotations.name} has no tasks yet: no available node is suitable"
     return Status(
@@ -331,7 +330,7 @@ def _evaluate_restart(
     status = _evaluate(tx, service, since, now, is_rollback=False)
     progress = status.progress
     if progress.desired and verdicts.awaits_restart(service, tx.tasks.find(by.service(service.id))):
-        progress = dataclasses.replace(progress, verdict=Verdict.WAITING, is_final=False)
+        progress = _as_waiting(progress)
     return dataclasses.replace(status, progress=progress, headline="failed to restart")
 
 
