@@ -49,6 +49,7 @@ from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress.mesh import RoutingMesh
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.overlay.encryption import Encryption
+from workers.agent.networks.proxy.health import Connectivity
 from workers.agent.networks.proxy.sites import Sites
 from workers.agent.networks.routing import Routing
 from workers.agent.node_shutdown import shut_down
@@ -135,7 +136,10 @@ class Runtime:
         )
         self._mesh = RoutingMesh(self.routing, host.network, clock)
         self._dns = NodeDns(self.routing, state_dir, host.network, clock)
-        self.sites = Sites(state_dir, self._networks.set_proxy_listening, clock, rng)
+        connectivity = Connectivity(
+            lambda: self.tasks.contact.is_connected, self._mesh.list_site_replicas
+        )
+        self.sites = Sites(state_dir, self._networks.set_proxy_listening, connectivity, clock, rng)
         self._disk_monitor = host.disk_monitor(problems, clock, engines)
         self.log_archive = LogArchive(state_dir.retained_logs, config.max_retained_log_bytes, clock)
         self.reporter = Reporter(clock, rng)

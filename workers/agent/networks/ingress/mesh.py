@@ -95,6 +95,10 @@ class RoutingMesh(TrafficRouter):
         """A description of the published ports that other programs on this host are using."""
         return self._conflicts.summary
 
+    def list_site_replicas(self) -> list[tuple[str, int]]:
+        """Return the addresses at which the installed rules may lead the proxy to a replica."""
+        return plan.list_site_replicas(self._ports, self._unreachable)
+
     def changes(self) -> AsyncIterator[None]:
         """Yield immediately, and then after each attempt to install the rules."""
         return self._loop.passes()

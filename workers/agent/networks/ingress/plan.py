@@ -339,6 +339,19 @@ def exclude_unreachable(
     return tuple(result)
 
 
+def list_site_replicas(
+    ports: Iterable[PublishedPort], unreachable: AbstractSet[str]
+) -> list[tuple[str, int]]:
+    """Return the proxy's address of each replica on a reachable node, starting with this node."""
+    replicas = sorted(
+        (replica.node, replica.loopbacks[0], published.port)
+        for published in ports
+        for replica in published.replicas or ()
+        if replica.loopbacks and replica.node not in unreachable
+    )
+    return [(address, port) for _, address, port in replicas]
+
+
 def removed_backends(
     old: Iterable[PublishedPort], new: Iterable[PublishedPort]
 ) -> frozenset[Backend]:

@@ -19,6 +19,7 @@ USER: Final = "swarmd-proxy"
 ERROR_LOG: Final = "error.log"
 DIGEST_SOCKET: Final = "digest.sock"
 DRAINED_FILE: Final = "drained"
+CUT_OFF_FILE: Final = "cut-off"
 ADDRESS_CERTIFICATE: Final = "address.crt"
 TEMPORARY_DIRECTORY: Final = Path("/var/lib", USER)
 MAX_RESPONSE_FILE_BYTES: Final = 256 << 20
@@ -106,6 +107,7 @@ _NO_SITE: Final = f"""
         set $swarmd_target 0;
         if ($uri != /swarmd-health) {{ return 404; }}
         if (-f {_OWN_DIRECTORY}/{DRAINED_FILE}) {{ return 503 "drained\\n"; }}
+        if (-f {_OWN_DIRECTORY}/{CUT_OFF_FILE}) {{ return 503 "no manager and no replica\\n"; }}
         return 200 "ok\\n";
 """
 _SITE: Final = """

@@ -13,7 +13,8 @@ from swarmd.errors import SwarmError
 from swarmd.state import cache_files
 from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import StateDir
-from workers.agent.networks.proxy import containment
+from workers.agent.networks.proxy import config, containment
+from workers.agent.networks.proxy.health import Connectivity, Health
 from workers.agent.networks.proxy.nginx import Nginx, RefusedError
 from workers.common.reconcile import ReconcileLoop
 
@@ -29,11 +30,14 @@ class Keeper:
         state_dir: StateDir,
         assigned: Watched[SiteTable | None],
         report: Callable[[SiteReport | None], None],
+        connectivity: Connectivity,
         clock: Clock,
     ) -> None:
         self._assigned = assigned
         self._report = report
         self._nginx = Nginx(state_dir, clock)
+        # A restart of the agent keeps the last result. After a boot, the check fails at first.
+        self._health = Health(connectivity, clock, was_cut_off=not self._nginx.is_healthy())
         self._cache = MirroredFile(state_dir.proxy_sites)
         self._loaded = SiteTable()
         """The last table that nginx accepted."""
@@ -53,7 +57,7 @@ class Keeper:
         cache = self._cache
         cached = await asyncio.to_thread(cache_files.load, SiteTable, cache.path, cache.load)
         self._loaded = cached or SiteTable()
-        async with background(self._loop.run()):
+        async with background(self._loop.run()), background(self._check_health()):
             async for _ in self._assigned:
                 self._loop.wake()
 
@@ -61,9 +65,20 @@ class Keeper:
         self._is_shut_down = True
         await self._loop.sync()
 
+    @property
+    def _table(self) -> SiteTable:
+        return self._loaded if self._assigned.value is None else self._assigned.value
+
+    async def _check_health(self) -> None:
+        """Check after each pass, which needs no timer and does not delay nginx's maintenance."""
+        async for _ in self._loop.passes():
+            await self._health.check(self._table)
+
+    def _publish_health(self) -> None:
+        self._nginx.set_flag(config.CUT_OFF_FILE, is_set=self._health.is_cut_off(self._table))
+
     async def _reconcile(self, is_resync: bool) -> float | None:
-        assigned = self._assigned.value
-        table = self._loaded if assigned is None else assigned
+        assigned, table = self._assigned.value, self._table
         if self._is_shut_down or (assigned is not None and not table.format):
             await self._nginx.stop()
             self._handled = None
@@ -71,8 +86,9 @@ class Keeper:
             if not self._is_shut_down:
                 await self._save(table)
             return None
-        if not table.format:
-            return None  # The cache is damaged, so nginx is left alone until a manager responds.
+        self._publish_health()
+        if not table.format:  # The cache is damaged, so nginx keeps its sites.
+            return _POLL_SECONDS
         try:
             is_running = await self._nginx.maintain(is_resync=is_resync)
             if await asyncio.to_thread(self._nginx.check_files):
@@ -92,6 +108,7 @@ class Keeper:
         if table.format != proxy_settings.FORMAT:
             raise SwarmError(f"the sites have the unknown format {table.format}: upgrade swarmd")
         await self._nginx.prepare()
+        self._publish_health()  # nginx's directory may be new.
         valid, self._errors = await containment.select(table, self._loaded, self._nginx.test)
         _keep_surplus_replicas(valid, self._loaded)
         try:

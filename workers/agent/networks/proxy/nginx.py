@@ -72,10 +72,7 @@ class Nginx:
     async def load(self, table: SiteTable) -> None:
         """Start or reload nginx, and wait until it serves these sites. Raise SwarmError."""
         rendered = self._write("nginx.conf", table)
-        if table.drained:
-            (self._directory / config.DRAINED_FILE).touch()
-        else:
-            (self._directory / config.DRAINED_FILE).unlink(missing_ok=True)
+        self.set_flag(config.DRAINED_FILE, is_set=table.drained)
         if (master := self._master()) is None:
             await self._start()
         elif await self._loaded_digest() != rendered.digest:
@@ -84,6 +81,17 @@ class Nginx:
         for path in (*self._directory.glob("*.pem"), *self._directory.glob("*.conf")):
             if path.name not in (*rendered.files, "nginx.conf"):
                 path.unlink()
+
+    def set_flag(self, name: str, *, is_set: bool) -> None:
+        """Create or delete a file that nginx tests in each health check, without a reload."""
+        if not is_set:
+            (self._directory / name).unlink(missing_ok=True)
+        elif self._directory.exists():
+            (self._directory / name).touch()
+
+    def is_healthy(self) -> bool:
+        """Return whether nginx runs, and does not report that the node is cut off."""
+        return self._master() is not None and not (self._directory / config.CUT_OFF_FILE).exists()
 
     async def maintain(self, *, is_resync: bool) -> bool:
         """Log nginx's errors, switch to an upgraded program, and return whether nginx runs."""

@@ -17,6 +17,7 @@ from swarmd.errors import SwarmError, UnimplementedError
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.state.state_dir import StateDir
 from swarmd.system.nginx_program import find_listening_master
+from workers.agent.networks.proxy.health import Connectivity
 from workers.common.reconcile import Failures
 
 _CALL_SECONDS: Final = 30.0
@@ -28,10 +29,16 @@ class Sites:
     """The sites that the leader has assigned, and the report of what nginx serves."""
 
     def __init__(
-        self, state_dir: StateDir, on_listening: Callable[[bool], None], clock: Clock, rng: Random
+        self,
+        state_dir: StateDir,
+        on_listening: Callable[[bool], None],
+        connectivity: Connectivity,
+        clock: Clock,
+        rng: Random,
     ) -> None:
         """`on_listening` receives whether this node's own nginx has ports 80 and 443."""
         self._on_listening = on_listening
+        self._connectivity = connectivity
         self._state_dir = state_dir
         self._directory = state_dir.volatile.nginx
         self._clock = clock
@@ -50,7 +57,9 @@ class Sites:
         from workers.agent.networks.proxy.keeper import Keeper  # noqa: PLC0415 - rarely needed
 
         if not self._is_shut_down:
-            self._proxy = Keeper(self._state_dir, self._assigned, self._on_report, self._clock)
+            self._proxy = Keeper(
+                self._state_dir, self._assigned, self._on_report, self._connectivity, self._clock
+            )
             await self._proxy.run()
 
     async def shut_down(self) -> None:
