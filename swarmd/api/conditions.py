@@ -87,6 +87,8 @@ class TaskCondition(_Condition):
     """Docker Engine has another network with the subnet of one of the task's networks."""
     SETUP_FAILED = "err", "artifact: the setup command {}"
     ENGINE_LOST = "err", "{} is gone, and the task with it", r"(.*)is gone, and the task with it\Z"
+    LOST_WITH = "err", "the {} that ran task ", r"the (.*) that ran task "
+    """The start of ENGINE_LOST, which names the host or the engine."""
     LEASE_EXPIRED = "err", "lease expired: the node lost contact with the managers"
     OUTCOME_UNKNOWN = (
         "err",
@@ -102,6 +104,11 @@ class TaskCondition(_Condition):
     """The task keeps running, and accepts only direct connections from its own host."""
     PORT_CONFLICT = "err", "port conflict: {}"
     """The task keeps running, but another program gets the clients of one of its ports."""
+    NOT_LISTENING = "err", "stopped listening on port {}, although its process still runs"
+    TEMPORARY_FULL = (
+        "err",
+        "temporary directory {} is full: delete files, or bind a directory there",
+    )
     PORT_PENDING = "message", "started; its published port does not forward yet"
     STOPPED_EXTERNALLY = "err", "{}: stopped through supervisord"
     RELOAD_FAILED = "err", "reload failed: {}"
@@ -145,6 +152,9 @@ class UpdateCondition(_Condition):
     RUN_COMPLETED = "message", "run {} completed after {}", r"run ([0-9]+) completed after (.*)"
     RUN_SKIPS = "message", "{}; what is due meanwhile is skipped"
     RUN_QUEUES = "message", "{}; the next one begins when it ends"
+    RUN_REPLACES = "message", "{}, replacing the previous run"
+    RUN_REPLACES_AGAIN = "message", "{}, replacing the previous run again"
+    """The previous run had itself replaced one."""
     RUN_CANCELLED = "message", "run {} failed after {}: the job was stopped"
 
 

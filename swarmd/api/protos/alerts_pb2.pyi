@@ -34,6 +34,8 @@ class Alert(_message.Message):
     NODE_ID_FIELD_NUMBER: _builtins.int
     NODE_NAME_FIELD_NUMBER: _builtins.int
     COUNT_FIELD_NUMBER: _builtins.int
+    SEVERITY_FIELD_NUMBER: _builtins.int
+    REPLACED_SEVERITY_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """The same in every attempt to deliver the alert."""
     event: _builtins.str
@@ -47,6 +49,10 @@ class Alert(_message.Message):
     node_name: _builtins.str
     count: _builtins.int
     """The number of occurrences that the alert stands for."""
+    severity: _builtins.str
+    """critical or warning. A resolution has that of the alert that it ends. Empty before 0.7.0."""
+    replaced_severity: _builtins.str
+    """The severity of the topic's previous alert, if that one is still firing and had another."""
     @_builtins.property
     def at(self) -> _timestamp_pb2.Timestamp: ...
     def __init__(
@@ -62,10 +68,12 @@ class Alert(_message.Message):
         node_id: _builtins.str = ...,
         node_name: _builtins.str = ...,
         count: _builtins.int = ...,
+        severity: _builtins.str = ...,
+        replaced_severity: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["at", b"at"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["at", b"at", "count", b"count", "event", b"event", "id", b"id", "message", b"message", "node_id", b"node_id", "node_name", b"node_name", "resolved", b"resolved", "service_id", b"service_id", "service_name", b"service_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["at", b"at", "count", b"count", "event", b"event", "id", b"id", "message", b"message", "node_id", b"node_id", "node_name", b"node_name", "replaced_severity", b"replaced_severity", "resolved", b"resolved", "service_id", b"service_id", "service_name", b"service_name", "severity", b"severity"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -123,10 +131,13 @@ class AlertTopic(_message.Message):
     OCCURRENCE_FIELD_NUMBER: _builtins.int
     UNSENT_FIELD_NUMBER: _builtins.int
     SENT_AT_FIELD_NUMBER: _builtins.int
+    FIRING_SEVERITY_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """NAME/OBJECT_ID"""
     occurrence: _builtins.str
     """Identifies the latest occurrence, so that a new leader does not report it again."""
+    firing_severity: _builtins.str
+    """The severity of the last alert that was sent, unless that was a resolution."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property
@@ -137,7 +148,7 @@ class AlertTopic(_message.Message):
 
     @_builtins.property
     def sent_at(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
-        """By event, the Unix time of the last alert."""
+        """By event, the Unix time of the last alert. A warning that can become critical has its own key."""
 
     def __init__(
         self,
@@ -148,10 +159,11 @@ class AlertTopic(_message.Message):
         occurrence: _builtins.str = ...,
         unsent: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         sent_at: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
+        firing_severity: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["latest", b"latest", "meta", b"meta"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "latest", b"latest", "meta", b"meta", "occurrence", b"occurrence", "sent_at", b"sent_at", "unsent", b"unsent"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["firing_severity", b"firing_severity", "id", b"id", "latest", b"latest", "meta", b"meta", "occurrence", b"occurrence", "sent_at", b"sent_at", "unsent", b"unsent"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

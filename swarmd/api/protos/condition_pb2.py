@@ -27,7 +27,7 @@ from swarmd.api.protos import objects_pb2 as swarmd_dot_api_dot_protos_dot_objec
 from swarmd.api.protos import plugin_pb2 as swarmd_dot_api_dot_protos_dot_plugin__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!swarmd/api/protos/condition.proto\x12\tswarmd.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\"\xe0\x01\n\rNodeCondition\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12)\n\x03use\x18\x02 \x01(\x0b\x32\x1c.swarmd.v1.NodeCondition.Use\x12\x18\n\x0blag_seconds\x18\x03 \x01(\x01H\x00\x88\x01\x01\x12\x37\n\x13\x63\x65rtificate_ends_at\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x1a\x30\n\x03Use\x12\x13\n\x0b\x63pu_percent\x18\x01 \x01(\r\x12\x14\n\x0cmemory_bytes\x18\x02 \x01(\x04\x42\x0e\n\x0c_lag_seconds\",\n\x07Warning\x12\x10\n\x08sentence\x18\x01 \x01(\t\x12\x0f\n\x07\x63ommand\x18\x02 \x01(\t\"\'\n\x13GetConditionRequest\x12\x10\n\x08node_ids\x18\x01 \x03(\t\"\xce\x01\n\x14GetConditionResponse\x12\'\n\x05nodes\x18\x01 \x03(\x0b\x32\x18.swarmd.v1.NodeCondition\x12\x32\n\x0elast_backup_at\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x33\n\x0froot_ca_ends_at\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12$\n\x08warnings\x18\x04 \x03(\x0b\x32\x12.swarmd.v1.Warning\"\x7f\n\nLastBackup\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12,\n\x08taken_at\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0f\n\x07node_id\x18\x04 \x01(\t2q\n\tCondition\x12\x64\n\x0cGetCondition\x12\x1e.swarmd.v1.GetConditionRequest\x1a\x1f.swarmd.v1.GetConditionResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!swarmd/api/protos/condition.proto\x12\tswarmd.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\"\xe0\x01\n\rNodeCondition\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12)\n\x03use\x18\x02 \x01(\x0b\x32\x1c.swarmd.v1.NodeCondition.Use\x12\x18\n\x0blag_seconds\x18\x03 \x01(\x01H\x00\x88\x01\x01\x12\x37\n\x13\x63\x65rtificate_ends_at\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x1a\x30\n\x03Use\x12\x13\n\x0b\x63pu_percent\x18\x01 \x01(\r\x12\x14\n\x0cmemory_bytes\x18\x02 \x01(\x04\x42\x0e\n\x0c_lag_seconds\"@\n\x07Warning\x12\x10\n\x08sentence\x18\x01 \x01(\t\x12\x0f\n\x07\x63ommand\x18\x02 \x01(\t\x12\x12\n\nis_problem\x18\x03 \x01(\x08\"\'\n\x13GetConditionRequest\x12\x10\n\x08node_ids\x18\x01 \x03(\t\"\xce\x01\n\x14GetConditionResponse\x12\'\n\x05nodes\x18\x01 \x03(\x0b\x32\x18.swarmd.v1.NodeCondition\x12\x32\n\x0elast_backup_at\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x33\n\x0froot_ca_ends_at\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12$\n\x08warnings\x18\x04 \x03(\x0b\x32\x12.swarmd.v1.Warning\"\x7f\n\nLastBackup\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12,\n\x08taken_at\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0f\n\x07node_id\x18\x04 \x01(\t2q\n\tCondition\x12\x64\n\x0cGetCondition\x12\x1e.swarmd.v1.GetConditionRequest\x1a\x1f.swarmd.v1.GetConditionResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -41,13 +41,13 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_NODECONDITION_USE']._serialized_start=307
   _globals['_NODECONDITION_USE']._serialized_end=355
   _globals['_WARNING']._serialized_start=373
-  _globals['_WARNING']._serialized_end=417
-  _globals['_GETCONDITIONREQUEST']._serialized_start=419
-  _globals['_GETCONDITIONREQUEST']._serialized_end=458
-  _globals['_GETCONDITIONRESPONSE']._serialized_start=461
-  _globals['_GETCONDITIONRESPONSE']._serialized_end=667
-  _globals['_LASTBACKUP']._serialized_start=669
-  _globals['_LASTBACKUP']._serialized_end=796
-  _globals['_CONDITION']._serialized_start=798
-  _globals['_CONDITION']._serialized_end=911
+  _globals['_WARNING']._serialized_end=437
+  _globals['_GETCONDITIONREQUEST']._serialized_start=439
+  _globals['_GETCONDITIONREQUEST']._serialized_end=478
+  _globals['_GETCONDITIONRESPONSE']._serialized_start=481
+  _globals['_GETCONDITIONRESPONSE']._serialized_end=687
+  _globals['_LASTBACKUP']._serialized_start=689
+  _globals['_LASTBACKUP']._serialized_end=816
+  _globals['_CONDITION']._serialized_start=818
+  _globals['_CONDITION']._serialized_end=931
 # @@protoc_insertion_point(module_scope)

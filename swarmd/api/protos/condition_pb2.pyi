@@ -86,18 +86,22 @@ class Warning(_message.Message):
 
     SENTENCE_FIELD_NUMBER: _builtins.int
     COMMAND_FIELD_NUMBER: _builtins.int
+    IS_PROBLEM_FIELD_NUMBER: _builtins.int
     sentence: _builtins.str
     command: _builtins.str
     """A command that fixes the problem or shows details."""
+    is_problem: _builtins.bool
+    """Whether the cluster is already impaired, so that `swarmd status --check` fails."""
     def __init__(
         self,
         *,
         sentence: _builtins.str = ...,
         command: _builtins.str = ...,
+        is_problem: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "sentence", b"sentence"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "is_problem", b"is_problem", "sentence", b"sentence"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

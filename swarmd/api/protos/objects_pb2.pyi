@@ -803,6 +803,7 @@ class Task(_message.Message):
         LAST_FAILURE_FIELD_NUMBER: _builtins.int
         FIRST_FAILURE_FIELD_NUMBER: _builtins.int
         SHORT_RUNS_FIELD_NUMBER: _builtins.int
+        MEMORY_RESTARTS_FIELD_NUMBER: _builtins.int
         restarts: _builtins.int
         short_runs: _builtins.int
         """The consecutive runs before this task that ended soon after their start."""
@@ -812,6 +813,10 @@ class Task(_message.Message):
         def first_failure(self) -> Global___Task.Failure:
             """Only for the current run of a job."""
 
+        @_builtins.property
+        def memory_restarts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.float]:
+            """The Unix times of the last few restarts for `restart_memory`, oldest first."""
+
         def __init__(
             self,
             *,
@@ -819,10 +824,11 @@ class Task(_message.Message):
             last_failure: Global___Task.Failure | None = ...,
             first_failure: Global___Task.Failure | None = ...,
             short_runs: _builtins.int = ...,
+            memory_restarts: _abc.Iterable[_builtins.float] | None = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _typing.Literal["first_failure", b"first_failure", "last_failure", b"last_failure"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["first_failure", b"first_failure", "last_failure", b"last_failure", "restarts", b"restarts", "short_runs", b"short_runs"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["first_failure", b"first_failure", "last_failure", b"last_failure", "memory_restarts", b"memory_restarts", "restarts", b"restarts", "short_runs", b"short_runs"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -183,15 +183,16 @@ class Program(_message.Message):
     SAID_FIELD_NUMBER: _builtins.int
     DETAILS_FIELD_NUMBER: _builtins.int
     IS_ENDPOINT_FIELD_NUMBER: _builtins.int
+    SLOTS_FIELD_NUMBER: _builtins.int
     stack: _builtins.str
     up_since: _builtins.float
     """When the youngest running replica started."""
     last_run_at: _builtins.float
     next_run_at: _builtins.float
     is_down: _builtins.bool
-    """Whether it should be running and is not, or has another problem."""
+    """A copy of `state.has_problem`, for the clients of 0.6.0."""
     has_crashed: _builtins.bool
-    """Set if `state.last_failure` is the cause of that."""
+    """Set if `state.last_failure` is the cause of its problem."""
     said: _builtins.str
     """The line of that failure's output that is most likely to explain it."""
     is_endpoint: _builtins.bool
@@ -200,6 +201,10 @@ class Program(_message.Message):
     def state(self) -> _states_pb2.ServiceState: ...
     @_builtins.property
     def details(self) -> Global___Program.Details: ...
+    @_builtins.property
+    def slots(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Only in an agent's report: the numbers of the replicas on its node."""
+
     def __init__(
         self,
         *,
@@ -213,10 +218,11 @@ class Program(_message.Message):
         said: _builtins.str = ...,
         details: Global___Program.Details | None = ...,
         is_endpoint: _builtins.bool = ...,
+        slots: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "state", b"state"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "has_crashed", b"has_crashed", "is_down", b"is_down", "is_endpoint", b"is_endpoint", "last_run_at", b"last_run_at", "next_run_at", b"next_run_at", "said", b"said", "stack", b"stack", "state", b"state", "up_since", b"up_since"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "has_crashed", b"has_crashed", "is_down", b"is_down", "is_endpoint", b"is_endpoint", "last_run_at", b"last_run_at", "next_run_at", b"next_run_at", "said", b"said", "slots", b"slots", "stack", b"stack", "state", b"state", "up_since", b"up_since"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -249,6 +255,9 @@ class ListProgramsRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     NAMES_FIELD_NUMBER: _builtins.int
+    NODE_ID_FIELD_NUMBER: _builtins.int
+    node_id: _builtins.str
+    """The node for `local_states`, if they are needed."""
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Empty means all."""
@@ -257,10 +266,11 @@ class ListProgramsRequest(_message.Message):
         self,
         *,
         names: _abc.Iterable[_builtins.str] | None = ...,
+        node_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "node_id", b"node_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -274,6 +284,8 @@ class ListProgramsResponse(_message.Message):
     TARGETS_FIELD_NUMBER: _builtins.int
     DOWN_HOSTS_FIELD_NUMBER: _builtins.int
     DEGRADED_HOSTS_FIELD_NUMBER: _builtins.int
+    SILENT_HOSTS_FIELD_NUMBER: _builtins.int
+    LOCAL_STATES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def programs(self) -> _containers.RepeatedCompositeFieldContainer[Global___Program]: ...
     @_builtins.property
@@ -286,6 +298,14 @@ class ListProgramsResponse(_message.Message):
     def degraded_hosts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Those of the nodes that cannot run programs normally."""
 
+    @_builtins.property
+    def silent_hosts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Those of the nodes that have tasks of these programs, and cannot report their states."""
+
+    @_builtins.property
+    def local_states(self) -> _containers.RepeatedCompositeFieldContainer[_states_pb2.ServiceState]:
+        """The states of the same programs, with only what belongs on the request's node."""
+
     def __init__(
         self,
         *,
@@ -293,10 +313,12 @@ class ListProgramsResponse(_message.Message):
         targets: _abc.Iterable[Global___Target] | None = ...,
         down_hosts: _abc.Iterable[_builtins.str] | None = ...,
         degraded_hosts: _abc.Iterable[_builtins.str] | None = ...,
+        silent_hosts: _abc.Iterable[_builtins.str] | None = ...,
+        local_states: _abc.Iterable[_states_pb2.ServiceState] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["degraded_hosts", b"degraded_hosts", "down_hosts", b"down_hosts", "programs", b"programs", "targets", b"targets"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["degraded_hosts", b"degraded_hosts", "down_hosts", b"down_hosts", "local_states", b"local_states", "programs", b"programs", "silent_hosts", b"silent_hosts", "targets", b"targets"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

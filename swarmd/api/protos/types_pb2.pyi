@@ -1308,6 +1308,42 @@ Global___NodeCSIInfo: _TypeAlias = NodeCSIInfo  # noqa: Y015
 class NodeDescription(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class Outage(_message.Message):
+        """An unclean end of the node's host or of one of its engines."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        SOURCE_FIELD_NUMBER: _builtins.int
+        ALIVE_AT_FIELD_NUMBER: _builtins.int
+        NOTICED_AT_FIELD_NUMBER: _builtins.int
+        SERVICE_IDS_FIELD_NUMBER: _builtins.int
+        SERVICE_COUNT_FIELD_NUMBER: _builtins.int
+        source: _builtins.str
+        """"host", or the name of an engine, such as "supervisord"."""
+        alive_at: _builtins.float
+        """Unix times. The second identifies the outage."""
+        noticed_at: _builtins.float
+        service_count: _builtins.int
+        @_builtins.property
+        def service_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+            """The services that lost a task. The list is truncated."""
+
+        def __init__(
+            self,
+            *,
+            source: _builtins.str = ...,
+            alive_at: _builtins.float = ...,
+            noticed_at: _builtins.float = ...,
+            service_ids: _abc.Iterable[_builtins.str] | None = ...,
+            service_count: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["alive_at", b"alive_at", "noticed_at", b"noticed_at", "service_count", b"service_count", "service_ids", b"service_ids", "source", b"source"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     HOSTNAME_FIELD_NUMBER: _builtins.int
     PLATFORM_FIELD_NUMBER: _builtins.int
     RESOURCES_FIELD_NUMBER: _builtins.int
@@ -1315,6 +1351,7 @@ class NodeDescription(_message.Message):
     TLS_INFO_FIELD_NUMBER: _builtins.int
     FIPS_FIELD_NUMBER: _builtins.int
     CSI_INFO_FIELD_NUMBER: _builtins.int
+    OUTAGES_FIELD_NUMBER: _builtins.int
     hostname: _builtins.str
     fips: _builtins.bool
     @_builtins.property
@@ -1327,6 +1364,10 @@ class NodeDescription(_message.Message):
     def tls_info(self) -> Global___NodeTLSInfo: ...
     @_builtins.property
     def csi_info(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeCSIInfo]: ...
+    @_builtins.property
+    def outages(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeDescription.Outage]:
+        """The last few, oldest first. Agents before 0.7.0 report none."""
+
     def __init__(
         self,
         *,
@@ -1337,10 +1378,11 @@ class NodeDescription(_message.Message):
         tls_info: Global___NodeTLSInfo | None = ...,
         fips: _builtins.bool = ...,
         csi_info: _abc.Iterable[Global___NodeCSIInfo] | None = ...,
+        outages: _abc.Iterable[Global___NodeDescription.Outage] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["engine", b"engine", "platform", b"platform", "resources", b"resources", "tls_info", b"tls_info"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["csi_info", b"csi_info", "engine", b"engine", "fips", b"fips", "hostname", b"hostname", "platform", b"platform", "resources", b"resources", "tls_info", b"tls_info"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["csi_info", b"csi_info", "engine", b"engine", "fips", b"fips", "hostname", b"hostname", "outages", b"outages", "platform", b"platform", "resources", b"resources", "tls_info", b"tls_info"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2105,6 +2147,38 @@ Global___TaskDefaults: _TypeAlias = TaskDefaults  # noqa: Y015
 class TaskStatus(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class Exit(_message.Message):
+        """The final status of an earlier run of the same task."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        AT_FIELD_NUMBER: _builtins.int
+        STATE_FIELD_NUMBER: _builtins.int
+        MESSAGE_FIELD_NUMBER: _builtins.int
+        ERR_FIELD_NUMBER: _builtins.int
+        UPTIME_SECONDS_FIELD_NUMBER: _builtins.int
+        at: _builtins.float
+        """A Unix time."""
+        state: Global___TaskState.ValueType
+        message: _builtins.str
+        err: _builtins.str
+        uptime_seconds: _builtins.float
+        def __init__(
+            self,
+            *,
+            at: _builtins.float = ...,
+            state: Global___TaskState.ValueType = ...,
+            message: _builtins.str = ...,
+            err: _builtins.str = ...,
+            uptime_seconds: _builtins.float = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["at", b"at", "err", b"err", "message", b"message", "state", b"state", "uptime_seconds", b"uptime_seconds"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     TIMESTAMP_FIELD_NUMBER: _builtins.int
     STATE_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
@@ -2113,6 +2187,7 @@ class TaskStatus(_message.Message):
     PORT_STATUS_FIELD_NUMBER: _builtins.int
     APPLIED_BY_FIELD_NUMBER: _builtins.int
     APPLIED_AT_FIELD_NUMBER: _builtins.int
+    LOCAL_EXITS_FIELD_NUMBER: _builtins.int
     state: Global___TaskState.ValueType
     message: _builtins.str
     err: _builtins.str
@@ -2125,6 +2200,10 @@ class TaskStatus(_message.Message):
     def port_status(self) -> Global___PortStatus: ...
     @_builtins.property
     def applied_at(self) -> _timestamp_pb2.Timestamp: ...
+    @_builtins.property
+    def local_exits(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaskStatus.Exit]:
+        """The last few exits after which the agent restarted the task without a manager, oldest first."""
+
     def __init__(
         self,
         *,
@@ -2136,10 +2215,11 @@ class TaskStatus(_message.Message):
         port_status: Global___PortStatus | None = ...,
         applied_by: _builtins.str = ...,
         applied_at: _timestamp_pb2.Timestamp | None = ...,
+        local_exits: _abc.Iterable[Global___TaskStatus.Exit] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["applied_at", b"applied_at", "container", b"container", "port_status", b"port_status", "runtime_status", b"runtime_status", "timestamp", b"timestamp"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_at", b"applied_at", "applied_by", b"applied_by", "container", b"container", "err", b"err", "message", b"message", "port_status", b"port_status", "runtime_status", b"runtime_status", "state", b"state", "timestamp", b"timestamp"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_at", b"applied_at", "applied_by", b"applied_by", "container", b"container", "err", b"err", "local_exits", b"local_exits", "message", b"message", "port_status", b"port_status", "runtime_status", b"runtime_status", "state", b"state", "timestamp", b"timestamp"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_runtime_status: _TypeAlias = _typing.Literal["container"]  # noqa: Y015
     _WhichOneofArgType_runtime_status: _TypeAlias = _typing.Literal["runtime_status", b"runtime_status"]  # noqa: Y015

@@ -25,7 +25,12 @@ ERRORS = {
     "artifact: app: no space left on the disk of /apps": TaskCondition.DISK_FULL,
     "not assigned to this node: secret s1": TaskCondition.MISSING_PAYLOAD,
     "artifact: the setup command exited with 1": TaskCondition.SETUP_FAILED,
-    "the supervisord that ran task t is gone, and the task with it": TaskCondition.ENGINE_LOST,
+    "it is gone, and the task with it": TaskCondition.ENGINE_LOST,
+    "the Docker Engine that ran task t": TaskCondition.LOST_WITH,
+    "stopped listening on port 80, although its process still runs": TaskCondition.NOT_LISTENING,
+    "temporary directory /tmp is full: delete files, or bind a directory there": (
+        TaskCondition.TEMPORARY_FULL
+    ),
     "lease expired: the node lost contact with the managers": TaskCondition.LEASE_EXPIRED,
     "outcome unknown: the node lost contact with the managers until the job's lease expired": (
         TaskCondition.OUTCOME_UNKNOWN
@@ -86,6 +91,11 @@ UPDATES = {
         UpdateCondition.RUN: "3 began; the next one begins when it ends",
         UpdateCondition.RUN_QUEUES: "run 3 began",
     },
+    "run 3 began, replacing the previous run again": {
+        UpdateCondition.RUN: "3 began, replacing the previous run again",
+        UpdateCondition.RUN_REPLACES: "run 3 began",
+        UpdateCondition.RUN_REPLACES_AGAIN: "run 3 began",
+    },
     "no run yet: it waits for its schedule": {},
 }
 NODES = {
@@ -137,6 +147,12 @@ def held(kind, status):
 @pytest.mark.parametrize(("text", "condition"), ERRORS.items())
 def test_released_task_errors(text, condition):
     assert {condition} - {None} == held(TaskCondition, api.TaskStatus(err=text))
+
+
+def test_lost_task_names_its_engine():
+    status = api.TaskStatus(err="the supervisord that ran task t is gone, and the task with it")
+    assert {TaskCondition.ENGINE_LOST, TaskCondition.LOST_WITH} == held(TaskCondition, status)
+    assert "supervisord" == TaskCondition.LOST_WITH.detail(status)
 
 
 @pytest.mark.parametrize(("text", "condition"), MESSAGES.items())

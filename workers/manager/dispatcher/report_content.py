@@ -4,6 +4,7 @@ Invalid values are replaced or dropped instead of being rejected: a rejection wo
 of a node whose tasks may be healthy, and the agent would only send the same report again.
 """
 
+import math
 import re
 from collections.abc import Callable, Mapping
 from ipaddress import IPv4Network, ip_address, ip_network
@@ -20,6 +21,7 @@ log = get_logger(__name__)
 _MAX_HOSTNAME_LENGTH: Final = 255
 _MAX_NAME_LENGTH: Final = 1_024
 _MAX_PORT: Final = 65_535
+_MAX_TIME: Final = 253_402_300_799  # the end of the year 9999
 _CONTROL: Final = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 _REPLACEMENT: Final = "\ufffd"
 _WIREGUARD_KEY: Final = re.compile(r"[A-Za-z0-9+/]{43}=")
@@ -40,6 +42,7 @@ def clean_description(node_id: str, reported: api.NodeDescription) -> api.NodeDe
     _clean_names(description)
     description.hostname = description.hostname[:_MAX_HOSTNAME_LENGTH]
     _keep(description.engine.plugins, _is_valid_plugin)
+    _keep(description.outages, lambda item: _is_time(item.alive_at) and _is_time(item.noticed_at))
     resources = description.resources
     _keep(resources.generic, _is_valid_resource)
     if resources.nano_cpus < 0 or resources.memory_bytes < 0:
@@ -66,6 +69,9 @@ def clean_status(reported: api.TaskStatus, now: float) -> api.TaskStatus:
     status.err = status.err.replace("\0", _REPLACEMENT)
     if not times.is_valid(status.timestamp):
         status.timestamp.CopyFrom(times.timestamp(now))
+    _keep(status.local_exits, lambda item: _is_time(item.at) and math.isfinite(item.uptime_seconds))
+    for ended in status.local_exits:
+        _clean_names(ended)
     if status.HasField("container"):
         status.container.container_id = _clean_name(status.container.container_id)
         status.container.pid = max(0, status.container.pid)
@@ -94,6 +100,10 @@ def _keep(entries: Any, is_valid: Callable[[Any], bool]) -> None:
     if len(valid) < len(entries):
         del entries[:]
         entries.extend(valid)
+
+
+def _is_time(seconds: float) -> bool:
+    return 0 <= seconds <= _MAX_TIME
 
 
 def _is_valid_plugin(plugin: api.PluginDescription) -> bool:

@@ -21,6 +21,7 @@ def truncate_status(status: api.TaskStatus) -> api.TaskStatus:
     if copy.ByteSize() > _MAX_STATUS_BYTES:
         copy.ClearField("container")
         copy.ClearField("port_status")
+        copy.ClearField("local_exits")
     return copy
 
 

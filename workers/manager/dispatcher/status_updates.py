@@ -182,6 +182,8 @@ def apply_status(task: api.Task, status: api.TaskStatus, manager_id: str, now: f
     ):
         after.CopyFrom(before)  # the agent is starting it again, which an update has to know
         conditions.set_local_restarts(after, count)
+        del after.local_exits[:]
+        after.local_exits.extend(status.local_exits)
     if before.state > after.state and not (is_boot_result or is_late_success):
         return False  # the report is outdated, since states only advance
     after.applied_by = before.applied_by
