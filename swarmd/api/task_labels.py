@@ -122,7 +122,7 @@ class TaskLabel:
     MOVED_FROM: Final = _text("swarmd.moved-from")
     """The ID of the task that this one replaces in a move."""
     MOVE: Final = _text("swarmd.move")
-    """`restart` or `rebalance`, if the task is to be replaced without a spec change."""
+    """`restart`, `memory` or `rebalance`, if the task is to be replaced without a spec change."""
     MOVE_TO: Final = _text("swarmd.move-to")
     """The node that the task's replacement prefers."""
     MOVE_ERROR: Final = _text("swarmd.move-error")

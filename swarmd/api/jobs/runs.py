@@ -115,13 +115,15 @@ def next_at(service: api.Service, schedule: Schedule, now: float) -> float | Non
 
 
 def overdue_at(service: api.Service) -> float | None:
-    """Return when the active run will have kept two scheduled runs from starting."""
+    """Return when two scheduled runs in a row will have found an unfinished run."""
     try:
         schedule = read(service.spec) if has_schedule(service) and is_running(service) else None
     except InvalidArgumentError:  # an older manager accepted it
         return None
     if schedule is None or schedule.paused:
         return None
+    if UpdateCondition.RUN_REPLACES_AGAIN.holds(service.update_status):
+        return started_at(service)
     first = schedule.next_after(_processed_until(service))
     return None if first is None else schedule.next_after(first)
 

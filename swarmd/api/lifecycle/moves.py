@@ -25,6 +25,8 @@ class Reason(StrEnum):
 
     DRAIN = "drain"
     RESTART = "restart"
+    MEMORY = "memory"
+    """A restart for memory. `reason` reports it as a restart, as earlier releases do."""
     REBALANCE = "rebalance"
 
 
@@ -71,6 +73,12 @@ def reason(task: api.Task, node: api.Node | None) -> Reason | None:
     if not TaskLabel.MOVE.is_set(task):
         return None
     return Reason.REBALANCE if TaskLabel.MOVE.read(task) == Reason.REBALANCE else Reason.RESTART
+
+
+def is_for_memory(task: api.Task) -> bool:
+    """Return whether the task is replaced for its size, even if it has shrunk in the meantime."""
+    is_requested = TaskCondition.MEMORY_EXCEEDED.holds(task.status)
+    return is_requested or TaskLabel.MOVE.read(task) == Reason.MEMORY
 
 
 def source_id(task: api.Task) -> str:

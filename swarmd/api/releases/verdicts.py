@@ -193,7 +193,7 @@ def _judge(service: api.Service, replica: Replica) -> _Slot:
     is_settled = len(replica.slot.active) == 1 and not services.is_job(service)
     if is_settled and replica.recycles and _is_current(service, newest):
         return _Slot(SlotState.RUNNING, newest, "", is_proven=True)
-    if state is State.FAILED or replica.cause is Cause.PORT_CONFLICT:
+    if state is State.FAILED or replica.cause in (Cause.PORT_CONFLICT, Cause.NOT_LISTENING):
         return _Slot(SlotState.FAILED, replica.task, replica.status.err or replica.reason)
     last = replica.exits.last or newest
     if (

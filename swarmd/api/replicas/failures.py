@@ -7,6 +7,7 @@ from typing import Final, TypeAlias
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
+from swarmd.api.lifecycle import moves
 from swarmd.api.replicas.releases import has_release, release_of
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
@@ -68,8 +69,9 @@ def newest(candidates: Iterable[Failure | None]) -> Failure | None:
 
 def inherit(task: api.Task, previous: api.Task) -> None:
     """Pass a replica's past on to its new task, unless that has another release."""
-    has_exited = tasks.has_outcome(previous) and not tasks.is_excused(previous)
-    restarts, failure = tasks.restart_count(previous, previous.status) + has_exited, last(previous)
+    restarts, failure = tasks.restart_count(previous, previous.status), last(previous)
+    if _needs_restart(previous):
+        restarts += 1
     if not restarts or task.job_iteration != previous.job_iteration:
         return
     if task.spec_version == previous.spec_version or has_release(task, release_of(previous)):
@@ -77,6 +79,14 @@ def inherit(task: api.Task, previous: api.Task) -> None:
         task.past.CopyFrom(
             api.Task.Past(restarts=restarts, last_failure=failure, first_failure=earliest)
         )
+
+
+def _needs_restart(task: api.Task) -> bool:
+    """Return whether the task is replaced for a reason that no operator has planned."""
+    if tasks.lost_engine(task):
+        return task.status.state == api.TaskState.FAILED and not tasks.was_stopped_by_shutdown(task)
+    has_exited = tasks.has_outcome(task) and not tasks.is_excused(task)
+    return has_exited or moves.is_for_memory(task)
 
 
 def describe(error: str) -> str:

@@ -1,12 +1,12 @@
 """The only definition of a crash loop."""
 
-from dataclasses import dataclass
-from itertools import takewhile
+from dataclasses import dataclass, replace
+from itertools import pairwise, takewhile
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, tasks
-from swarmd.api.lifecycle import breakers, restarts
+from swarmd.api import defaults, tasks, times
+from swarmd.api.lifecycle import breakers, moves, restarts
 from swarmd.api.replicas import failures
 from swarmd.api.replicas.slots import Slot
 from swarmd.api.task_labels import TaskLabel
@@ -24,6 +24,7 @@ class Exits:
     crashes: int = 0
     short_runs: int = 0
     """The consecutive runs that ended soon after their start, with any exit code."""
+    memory_restarts: int = 0
 
     def ended_as(self, state: int) -> bool:
         return self.last is not None and self.last.status.state == state
@@ -33,12 +34,27 @@ NONE: Final = Exits()
 
 
 def count(slot: Slot) -> Exits:
+    exits = _count_exits(slot)
+    if grown := _count_memory_restarts(slot):
+        return replace(exits, memory_restarts=grown)
+    return exits
+
+
+def _count_memory_restarts(slot: Slot) -> int:
+    moments = slot.newest.past.memory_restarts
+    runs = [later - earlier for earlier, later in pairwise(moments)]
+    return len(moments) if runs and not _has_outlasted(slot, runs) else 0
+
+
+def _count_exits(slot: Slot) -> Exits:
     facts, newest = slot.facts, slot.newest
     exited = _exited(slot)
     crashes = TaskLabel.RESTART_FAILURES.read(newest)
     if facts.breaker and breakers.suspends(facts.breaker, facts.service):
         crashes = max(crashes, facts.breaker.failures)
-    if not (exited or crashes or newest.past.short_runs) or _has_outlasted(slot, exited):
+    if not (exited or crashes or newest.past.short_runs):
+        return NONE
+    if _has_outlasted(slot, list(map(tasks.uptime_seconds, exited[: THRESHOLD - 1]))):
         return NONE
     monitor = defaults.monitor(facts.service.spec.update)
     short_runs = len(list(takewhile(lambda task: _is_short(task, monitor), exited)))
@@ -61,6 +77,16 @@ def inherit(task: api.Task, previous: api.Task, service: api.Service) -> None:
         task.past.short_runs = previous.past.short_runs + 1
 
 
+def inherit_memory_restarts(task: api.Task, previous: api.Task) -> None:
+    """Pass on the times of the replica's recent restarts for memory, including this one."""
+    now, moments = times.seconds(task.status.timestamp), list(previous.past.memory_restarts)
+    if moves.is_for_memory(previous):
+        moments.append(now)
+    recent = [moment for moment in moments[-THRESHOLD:] if now - moment < WINDOW_SECONDS]
+    if recent and task.spec_version == previous.spec_version:
+        task.past.memory_restarts.extend(recent)
+
+
 def _exited(slot: Slot) -> list[api.Task]:
     """Return the exits since an operator last updated or restarted the replica, newest first."""
     exited = []
@@ -78,12 +104,12 @@ def _is_short(task: api.Task, monitor: float) -> bool:
     return is_brief and not restarts.exited_after_start(task, monitor)
 
 
-def _has_outlasted(slot: Slot, exited: list[api.Task]) -> bool:
+def _has_outlasted(slot: Slot, runs: list[float]) -> bool:
+    """Return whether the newest task has run much longer than the last `runs`, in seconds."""
     facts, task = slot.facts, slot.newest
-    longest = max(
-        map(tasks.uptime_seconds, exited[: THRESHOLD - 1]), default=restarts.STABLE_SECONDS
-    )
-    required = restarts.proof_seconds(longest)
+    required = restarts.STABLE_SECONDS
+    if runs:  # A slow loop would otherwise seem to end before each of its exits.
+        required = max(restarts.proof_seconds(max(runs)), min(2 * max(runs), WINDOW_SECONDS))
     if not tasks.is_running(task):
         return tasks.is_terminal(task) and tasks.uptime_seconds(task) >= required
     if facts.now is None or task.id in facts.steady:

@@ -2,16 +2,19 @@
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from typing import Final
 
-from swarmd.api import labels, services, tasks, times
+from swarmd.api import labels, tasks, times
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.programs_pb2 import Program
 from swarmd.api.protos.states_pb2 import ListStatesRequest, ReplicaState, ServiceState
 from swarmd.api.replicas import failures
-from swarmd.api.replicas.state import PROBLEMS, SEVERITY, WORKING, Replica, State
+from swarmd.api.replicas.state import SEVERITY, WORKING, Replica, State
 from swarmd.api.replicas.summary import Summary
 from swarmd.system import endpoint_variables
+
+_AFTER_CRASH: Final = (State.FAILING, State.FAILED, State.BACKOFF, State.STARTING, State.PAUSED)
 
 
 def select(summaries: Iterable[Summary], request: ListStatesRequest) -> Iterator[ServiceState]:
@@ -35,11 +38,7 @@ def program(summary: Summary, replica: Replica | None = None, limit: int = 0) ->
     if replica:
         state.name, state.state, state.reason = replica.name, replica.state, replica.reason
         state.running, state.desired = int(replica.is_serving), 1
-        state.has_problem = replica.state in PROBLEMS
-    is_absent = any(item.state not in WORKING for item in replicas) or not replicas
-    is_down = state.has_problem or bool(
-        is_absent and state.desired and not (state.running or services.is_job(service))
-    )
+        state.has_problem = replica.has_problem
     worst = replica or summary.worst
     started_at = runs.started_at(service) if runs.has_schedule(service) else 0.0
     return Program(
@@ -50,10 +49,10 @@ def program(summary: Summary, replica: Replica | None = None, limit: int = 0) ->
             default=0,
         ),
         last_run_at=started_at,
-        is_down=is_down,
+        is_down=state.has_problem,
         is_endpoint=endpoint_variables.is_endpoint(service.spec.task.container.env),
         has_crashed=state.last_failure.at > started_at
-        and state.state in (State.FAILING, State.FAILED, State.BACKOFF, State.PAUSED)
+        and state.state in _AFTER_CRASH
         and (worst is None or state.state == State.PAUSED or _last_exit_failed(worst)),
     )
 
@@ -90,7 +89,7 @@ def _convert(
         name=summary.name,
         state=summary.state,
         reason=summary.reason,
-        has_problem=summary.state in PROBLEMS,
+        has_problem=summary.has_problem,
         has_schedule=summary.has_schedule,
         running=summary.running,
         desired=summary.desired,
@@ -111,7 +110,7 @@ def _convert(
                 state=item.state,
                 reason=item.reason,
                 is_working=item.state in WORKING,
-                has_problem=item.state in PROBLEMS,
+                has_problem=item.has_problem,
                 is_serving=item.is_serving,
                 release=releases.get(item.task.id, ""),
             )

@@ -1,11 +1,12 @@
 """The state of one replica. The manual's table comes from RULES."""
 
+import math
 from collections.abc import Callable
 from enum import Enum, StrEnum, auto
 from typing import Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import conditions, defaults, services, tasks
+from swarmd.api import conditions, defaults, services, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import moves, restarts
 from swarmd.api.replicas import failures, loops
@@ -14,6 +15,8 @@ from swarmd.api.task_labels import StartReason, TaskLabel
 from swarmd.api.tasks import Impairment
 
 MIN_UPTIME_HINT: Final = "if it recycles itself, set --min-uptime below its shortest run"
+STALL_SECONDS: Final = 300.0
+"""The time allowed for what may be planned, such as a slow start, a migration or a reboot."""
 _LONG_DELAY_SECONDS: Final = 60.0
 _Task: Final = api.TaskState
 
@@ -58,6 +61,7 @@ class Cause(Enum):
     WITHDRAWN = auto()
     PORT_CONFLICT = auto()
     PORT_PENDING = auto()
+    NOT_LISTENING = auto()
 
 
 class Replica:
@@ -75,6 +79,10 @@ class Replica:
         self.state: State = rule.state
         self.cause: Cause = rule.cause
         self.reason: str = rule.reason(self)
+        if self.has_problem and self.problem_at > 0:
+            self.reason = f"no progress for five minutes: {self.reason}".removesuffix(": ")
+        elif self.has_problem and self.state is State.STARTING:
+            self.reason = f"not running again yet after {_last_error(self)}"
 
     @property
     def name(self) -> str:
@@ -91,6 +99,28 @@ class Replica:
     def is_serving(self) -> bool:
         """Whether Docker's counts include the replica as running."""
         return self.status.state == _Task.RUNNING and not self.impairment
+
+    @property
+    def problem_at(self) -> float:
+        """From when the replica is a problem, if no object changes.
+
+        One that is starting or stopping is a problem only after a crash, or if it stalls.
+        """
+        if self.state in WORKING:
+            return math.inf
+        last = self.task if tasks.is_terminal(self.task) else self.exits.last
+        has_failed = last and failures.has_failed(last) and not tasks.belongs_to_job(last)
+        if self.state in PROBLEMS or has_failed:
+            return -math.inf
+        changes = (
+            max(times.seconds(task.meta.updated_at), tasks.since(task))
+            for task in self.slot.history
+        )
+        return max(changes) + STALL_SECONDS
+
+    @property
+    def has_problem(self) -> bool:
+        return self.problem_at <= (self.slot.facts.now or 0.0)
 
     @property
     def restarts(self) -> int:
@@ -230,6 +260,15 @@ RULES: Final[tuple[Rule, ...]] = (
         Cause.EXIT_LOOP,
     ),
     Rule(
+        "It was restarted for its memory use three times in five minutes",
+        lambda r: r.exits.memory_restarts >= loops.THRESHOLD,
+        State.FAILING,
+        lambda r: (
+            f"exceeded its memory threshold {r.exits.memory_restarts} times in five minutes: fix"
+            " its leak, or raise --restart-memory"
+        ),
+    ),
+    Rule(
         "It fails its health check, and is withdrawn from traffic",
         lambda r: r.impairment is Impairment.UNHEALTHY and not tasks.is_unreachable(r.task),
         State.UNHEALTHY,
@@ -246,6 +285,17 @@ RULES: Final[tuple[Rule, ...]] = (
         lambda r: r.is_serving and TaskCondition.PORT_CONFLICT.holds(r.status),
         State.UNREACHABLE,
         cause=Cause.PORT_CONFLICT,
+    ),
+    Rule(
+        "A published TCP port has lost its listener for 30 seconds",
+        lambda r: r.is_serving and TaskCondition.NOT_LISTENING.holds(r.status),
+        State.UNREACHABLE,
+        cause=Cause.NOT_LISTENING,
+    ),
+    Rule(
+        "Its private temporary directory is full",
+        lambda r: r.is_serving and TaskCondition.TEMPORARY_FULL.holds(r.status),
+        State.UNHEALTHY,
     ),
     Rule(
         "It has started, but its published port does not forward yet",

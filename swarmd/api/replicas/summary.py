@@ -6,6 +6,7 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from swarmd.api import defaults, labels, nodes, services, tasks, times
+from swarmd.api.conditions import UpdateCondition
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers, restarts, stopping
 from swarmd.api.releases import canaries, revisions
@@ -30,6 +31,15 @@ class Summary:
         rule = next(rule for rule in RULES if rule.applies(self))
         self.state: State = rule.state or _worst(self).state
         self.reason: str = rule.reason(self)
+        if self.state in (State.UPDATING, State.ROLLING_BACK) and self.has_problem:
+            self.reason = _describe_worst(self)
+
+    @cached_property
+    def has_problem(self) -> bool:
+        """Whether the service needs attention. Every reader uses this verdict."""
+        if self.state is State.STOPPED:
+            return False
+        return self.state in PROBLEMS or any(item.has_problem for item in self.not_working)
 
     @cached_property
     def running(self) -> int:
@@ -106,7 +116,10 @@ class Summary:
             return now + _RECOVERY_SECONDS
         if self.state is State.PAUSED:
             return now + _seconds_paused(self)
-        return due if due and due > now and self.desired else math.inf
+        deadlines = [item.problem_at for item in self.not_working]
+        if due and self.desired:
+            deadlines.append(due)
+        return min((deadline for deadline in deadlines if deadline > now), default=math.inf)
 
     @property
     def has_schedule(self) -> bool:
@@ -148,6 +161,8 @@ def _is_overdue(summary: Summary) -> bool:
 
 
 def _describe_overdue(summary: Summary) -> str:
+    if UpdateCondition.RUN_REPLACES_AGAIN.holds(summary.service.update_status):
+        return "its last two runs were replaced before they ended: fix them, or run it less often"
     text = f"scheduled runs are missed because run {services.job_iteration(summary.service)}"
     if summary.not_working:
         return f"{text} cannot start: {_describe_worst(summary)}"
@@ -220,7 +235,7 @@ RULES: Final[tuple[Rule, ...]] = (
         lambda _: "",
     ),
     Rule(
-        "Its run has kept two scheduled runs from starting",
+        "Its run has kept two scheduled runs from starting, or two runs in a row were replaced",
         _is_overdue,
         State.OVERDUE,
         _describe_overdue,

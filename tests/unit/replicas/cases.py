@@ -15,6 +15,9 @@ NOW = 1_700_000_000
 S, Update = api.TaskState, api.UpdateStatus
 EXIT = "task: non-zero exit (3)"
 TAKEN = "port conflict: nginx (process 7) listens on published port 80/tcp"
+CLOSED = "stopped listening on port 80, although its process still runs"
+FULL = "temporary directory /tmp is full: delete files, or bind a directory there"
+REPLACES = "by its schedule, replacing the previous run"
 UNOPENED = "started; its published port does not forward yet"
 NEVER = {"condition": "NONE"}
 HOURLY = {"condition": "ANY", "delay": {"seconds": 3600}}
@@ -36,6 +39,8 @@ class Run:
     node: str = "a"
     version: int = 1
     marks: dict = field(default_factory=dict)
+    grown: tuple = ()
+    """How long ago the replica was restarted for its memory use."""
 
 
 def up(ago=100, **fields):
@@ -70,9 +75,9 @@ def job(completions=1, **fields):
     return service
 
 
-def scheduled(began_ago, failure=None):
+def scheduled(began_ago, failure=None, cause=runs.BY_SCHEDULE):
     service = job(options={labels.CRON: "@every 1h"})
-    runs.begin(service, NOW - began_ago, runs.BY_SCHEDULE)
+    runs.begin(service, NOW - began_ago, cause)
     if failure is not None:
         runs.end(service, NOW, failure)
     return service
@@ -108,6 +113,8 @@ def build_task(service, run):
     )
     task.status.timestamp.CopyFrom(times.timestamp(NOW - run.ago))
     task.meta.created_at.CopyFrom(times.timestamp(NOW - run.ago - run.uptime))
+    if run.grown:
+        task.past.memory_restarts.extend(NOW - ago for ago in run.grown)
     task.annotations.labels.update(
         {f"swarmd.{key}": str(value) for key, value in run.marks.items()}
     )
@@ -125,6 +132,7 @@ class Case:
     alert: str = "service.down"
     is_node_down: bool = False
     is_held: bool = False
+    follows_crash: bool = False
 
     def __post_init__(self):
         state = api.NodeStatus.DOWN if self.is_node_down else api.NodeStatus.READY
@@ -229,6 +237,23 @@ CASES = {
         "overdue: scheduled runs are missed because run 1 cannot start: pinned to b",
         "converged",
     ),
+    "one run was replaced": well(scheduled(9, cause=REPLACES), [up(9)]),
+    "runs are replaced": Case(
+        scheduled(9, cause=f"{REPLACES} again"),
+        [up(9)],
+        "overdue: its last two runs were replaced",
+        "converged",
+    ),
+    "has grown twice": well(web(), [up(1, grown=(21, 1))]),
+    "keeps growing": Case(
+        web(),
+        [up(1, grown=(281, 141, 1))],
+        "failing: exceeded its memory threshold 3 times",
+        "converged",
+        alert="service.down service.recovered",
+    ),
+    "stopped listening": Case(web(), [up(err=CLOSED)], f"unreachable: {CLOSED}", "failed"),
+    "temporary directory is full": Case(web(), [up(err=FULL)], f"unhealthy: {FULL}", "converged"),
     "withdrawn": Case(
         web(),
         [up(err="HTTP 500", message="started (unhealthy)")],
@@ -252,7 +277,10 @@ CASES = {
     "dependency": Case(web(options=NEEDS_DB), [held(0)], "waiting: waits until db is healthy"),
     "just exited": Case(web(), [Run(S.COMPLETE)], "backoff: exit 0; waiting to restart"),
     "restart delay": Case(
-        web(), [*exits(4, 2), held(2)], "backoff: restart 2 is delayed by at least 5 s"
+        web(),
+        [*exits(4, 2), held(2)],
+        "backoff: restart 2 is delayed by at least 5 s",
+        follows_crash=True,
     ),
     "old task stops": Case(
         web(), [up(desired=S.SHUTDOWN), held(0)], "starting: waiting for the previous"

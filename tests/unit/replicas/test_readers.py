@@ -13,6 +13,7 @@ from swarmd.api.protos.explain_pb2 import ExplainServiceResponse
 from swarmd.api.protos.states_pb2 import ListStatesRequest
 from swarmd.api.replicas import messages, sources, state, summary
 from swarmd.ctl.daily import screens
+from swarmd.ctl.json_messages import Program
 from swarmd.ctl.views import explanations, states
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
@@ -63,16 +64,16 @@ async def test_readers_agree(name, monkeypatch, capsys):
 
         explained = explanations.service_details(service, ExplainServiceResponse(), answer)["State"]
         assert explained.startswith(case.answer)
-        problems = [f"web is {explained}"] if word in PROBLEMS else []
+        problems = [f"web is {explained}"] if word in PROBLEMS or case.follows_crash else []
         states.print_notes([answer])
         assert problems == capsys.readouterr().err.splitlines()
 
-        row = json_form.encode(messages.program(case.summarize()))
-        assert word == row["state"]["state"]
-        assert row.get("is_down") or not problems
-        assert ("has a problem" in screens.verdict([row], (), is_local=False)) == ("is_down" in row)
+        row = Program(json_form.encode(messages.program(case.summarize())))
+        assert word == row.state.state
+        assert bool(problems) == row.state.has_problem == row.fields.get("is_down", False)
+        assert bool(problems) == ("has a problem" in screens.describe_problems([row]))
         screens.show_table([row])
-        assert 3 + ("is_down" in row) == len(capsys.readouterr().out.splitlines()), "one cause"
+        assert 3 + len(problems) == len(capsys.readouterr().out.splitlines()), "one cause"
 
         view = views.service_view(service, answer, case.tasks, NOW)
         assert word == view["state"]

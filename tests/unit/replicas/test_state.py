@@ -50,6 +50,11 @@ def summarize(service, history, **fields):
         (web(), [*exits(14, 12, 10), up(4)], "failing"),
         (web(), [*exits(99, 70, 40, uptime=20), up(39)], "failing"),
         (web(), [*exits(99, 70, 41, uptime=20), up(40)], "running"),
+        (web(), [*exits(194, 129, 64, uptime=65), up(64)], "failing"),
+        (web(), [*exits(259, 194, 129, uptime=65), up(129)], "failing"),
+        (web(), [*exits(260, 195, 130, uptime=65), up(130)], "running"),
+        (web(), [up(39, grown=(79, 59, 39))], "failing"),
+        (web(), [up(40, grown=(80, 60, 40))], "running"),
         (web(), [*exits(300, 100, 2, uptime=90), held(3)], "backoff"),
         (web(), [*exits(6, 4, 2, version=0), Run(S.STARTING)], "starting"),
         (web(), [*exits(8, 6, 4), Run(S.SHUTDOWN, S.SHUTDOWN, ago=2), Run(S.STARTING)], "starting"),
@@ -104,6 +109,31 @@ def test_state(service, history, answer):
     assert summary.state != "running" or ":" in answer or not summary.reason
 
 
+@pytest.mark.parametrize(
+    ("service", "history", "expected"),
+    [
+        (web(), [up(desired=S.SHUTDOWN), held(0)], False),
+        (web(), [Run(S.STARTING, ago=299)], False),
+        (web(), [Run(S.STARTING, ago=300)], True),
+        (web(update=Update.UPDATING), [Run(S.STARTING, ago=300)], True),
+        (web(), [up(9, desired=S.SHUTDOWN, uptime=9000), held(0, ago=900)], False),
+        (web(), [*clean_exits(2), held()], False),
+        (web(), [Run(S.FAILED, err=LOST)], False),
+        (web(), [Run(S.FAILED, err=EXIT)], True),
+        (web(), [*exits(2), Run(S.STARTING)], True),
+        (web(), [*exits(2, version=0), Run(S.STARTING)], False),
+        (web(), [*exits(2), up(1)], False),
+        (job(), [*exits(2), held()], False),
+    ],
+)
+def test_replica_that_is_not_running_yet_is_a_problem_after_a_crash_or_a_stall(
+    service, history, expected
+):
+    summary = summarize(service, history)
+    assert summary.has_problem is expected
+    assert summary.reason or not expected
+
+
 def test_task_on_a_down_node_does_not_count():
     summary = summarize(web(), [up()], is_node_down=True)
     assert (summary.reason, summary.running) == ("its node is down", 0)
@@ -135,6 +165,13 @@ def test_state_expires_only_if_time_can_change_it():
     assert {item for item in expiring.items() if item[1] < math.inf} == {
         ("paused", 3),
         ("run misses one time", 3500),
+        ("one run was replaced", 7191),
+        ("keeps growing", 1),
+        ("just exited", 300),
+        ("old task stops", 300),
+        ("preparing", 300),
+        ("port is not open", 200),
+        ("terminating", 200),
     }
     assert summarize(web(), [*exits(6, 4, 2), up(1)]).expires_at == NOW + 1
     finished = sources.of_node(CASES["between runs"].tasks, NOW)

@@ -9,7 +9,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.lifecycle import breakers, dependencies
+from swarmd.api.lifecycle import breakers, dependencies, moves
 from swarmd.api.networking import private_networks
 from swarmd.api.releases import canaries
 from swarmd.api.replicas import failures, loops
@@ -136,6 +136,8 @@ def inherit(case: versions.Situation) -> None:
         failures.inherit(task, case.previous)
         if case.purpose is Purpose.RESTART:
             loops.inherit(task, case.previous, case.service)
+        if case.purpose is Purpose.RESTART or moves.is_for_memory(case.previous):
+            loops.inherit_memory_restarts(task, case.previous)
 
 
 def _continues_update(case: versions.Situation) -> bool:

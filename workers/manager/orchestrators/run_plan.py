@@ -7,6 +7,7 @@ stored in the service, so a new leader reaches the same decisions.
 
 from swarmd import api
 from swarmd.api import times
+from swarmd.api.conditions import UpdateCondition
 from swarmd.api.jobs import runs
 from swarmd.api.jobs.runs import BY_SCHEDULE
 from swarmd.api.jobs.schedules import Overlap, Schedule
@@ -36,7 +37,10 @@ def step(
     if not runs.is_running(service):
         runs.begin(updated, now, BY_SCHEDULE)
     elif schedule.overlap is Overlap.REPLACE:
-        runs.begin(updated, now, f"{BY_SCHEDULE}, replacing the previous run")
+        condition = UpdateCondition.RUN_REPLACES
+        if condition.holds(service.update_status):
+            condition = UpdateCondition.RUN_REPLACES_AGAIN
+        runs.begin(updated, now, condition.text(BY_SCHEDULE))
     elif not runs.report_overlap(updated, schedule):
         return None
     return updated

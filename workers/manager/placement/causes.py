@@ -5,7 +5,6 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import moves
 from swarmd.api.replicas.releases import has_release
 from swarmd.api.task_labels import TaskLabel
@@ -68,7 +67,7 @@ def of_move(task: api.Task, node: api.Node | None) -> Cause | None:
     reason = moves.reason(task, node)
     if reason is not moves.Reason.RESTART:
         return None if reason is None else Cause.MOVE
-    return Cause.MEMORY_LIMIT if TaskCondition.MEMORY_EXCEEDED.holds(task.status) else Cause.RESTART
+    return Cause.MEMORY_LIMIT if moves.is_for_memory(task) else Cause.RESTART
 
 
 def of_update(task: api.Task, service: api.Service) -> Cause:

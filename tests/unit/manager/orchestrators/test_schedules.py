@@ -5,8 +5,10 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.jobs import runs
+from swarmd.api.replicas.summary import Summary
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
+from workers.manager.states.facts import facts_of
 
 MINUTE, HOUR = 60, 3600
 Condition = api.RestartPolicy.RestartCondition
@@ -175,6 +177,21 @@ async def test_overlap_replace_waits_for_old_task_to_stop():
         await cluster.settle()
         assert [2] == [task.job_iteration.index for task in cluster.running(backup)]
         assert [(1, State.SHUTDOWN), (2, State.RUNNING)] == run_states(cluster, backup)
+
+
+async def test_runs_that_are_always_replaced_are_overdue_until_one_ends():
+    async with Cluster() as cluster:
+        await begin(cluster, builders.node(id="a"), backup := job(overlap="replace"))
+
+        def state():
+            facts = facts_of(cluster.store.view(), cluster.get(backup), cluster.clock.now())
+            return Summary(facts).state
+
+        for expected in ("running", "running", "overdue", "overdue"):
+            await cluster.advance(MINUTE)
+            assert expected == state()
+        await cluster.report(cluster.running(backup)[0], State.COMPLETE)
+        assert "scheduled" == state()
 
 
 async def test_timeout_stops_and_fails_run():

@@ -47,7 +47,7 @@ def _restart(tx: WriteTx, task_id: str) -> None:
     if task is None or not tasks.is_running(task):
         return
     try:
-        moves.request(tx, task_id, Reason.RESTART)
+        moves.request(tx, task_id, Reason.MEMORY)
     except FailedPreconditionError as error:
         log.debug("task not restarted", extra=fields(reason=error))
     else:
