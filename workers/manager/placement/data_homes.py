@@ -120,9 +120,16 @@ def describe_wait(tx: ReadTx, replica: str, hostname: str, reason: str) -> str:
     """Explain that the node with a replica's data cannot run a task, and name the remedy."""
     if (record := tx.data.get(replica)) is None or not record.home.node_id:
         return f"{hostname} ({reason}); see `swarmctl data move --help`"
-    is_reachable = nodes.is_ready(tx.nodes.get(record.home.node_id))
-    move = f"to move its data: swarmctl data move {replica} NODE"
-    return f"{record.home.hostname} ({reason}); {move if is_reachable else remedy(record)}"
+    node = tx.nodes.get(record.home.node_id)
+    if nodes.is_rebooting(node):
+        reason, advice = "rebooting", "it starts when the node is back"
+    elif nodes.is_ready(node):
+        advice = f"to move its data: swarmctl data move {replica} NODE"
+    elif node is None or (nodes.is_down(node) and not nodes.announced_shutdown(node)):
+        advice = remedy(record)
+    else:
+        advice = "it starts when the node is back; see `swarmctl data move --help` if it is gone"
+    return f"{record.home.hostname} ({reason}); {advice}"
 
 
 def remedy(record: ReplicaData, node: str = "NODE") -> str:

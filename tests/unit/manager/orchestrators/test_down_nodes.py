@@ -2,6 +2,8 @@
 
 import pytest
 
+from swarmd import api
+from swarmd.api import nodes
 from swarmd.api.protos.node_loss_pb2 import Lease, Pause
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import (
@@ -11,6 +13,7 @@ from tests.unit.manager.orchestrators.scheduled_cluster import (
     service,
     version,
 )
+from workers.manager.placement import data_homes
 
 DELAY = "swarmd.node-loss.delay"
 NEVER = {"swarmd.node-loss": "never"}
@@ -235,6 +238,28 @@ async def test_advice_for_a_lost_data_directory_keeps_the_option(cluster):
         "pinned to a (down); to use the files on a node: swarmctl data move --no-copy web.1 NODE;"
         " to start without them: swarmctl data move --empty web.1 NODE"
     ) == error(cluster, task)
+
+
+@pytest.mark.parametrize(
+    ("state", "message", "mark"),
+    [
+        ("DOWN", "heartbeat failure", {nodes.REBOOTING: "active"}),
+        ("DOWN", "node was shut down", {}),
+        ("DISCONNECTED", "node is shutting down", {}),
+        ("UNKNOWN", "waiting for swarmd to start again", {}),
+    ],
+)
+async def test_reboot_does_not_suggest_an_empty_directory(cluster, state, message, mark):
+    await lose_node(cluster, service(labels={"swarmd.data-directory": "true"}))
+
+    def reboot(node):
+        node.status.CopyFrom(api.NodeStatus(state=state, message=message))
+        node.spec.annotations.labels.update(mark)
+
+    await cluster.change(cluster.store.view().nodes.get("a"), reboot)
+    advice = data_homes.describe_wait(cluster.store.view(), "web.1", "a", "down")
+    assert "it starts when the node is back" in advice
+    assert "--empty" not in advice
 
 
 async def test_container_is_not_pinned_by_a_constraint(cluster):
