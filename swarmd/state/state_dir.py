@@ -149,6 +149,11 @@ class StateDir:
         return self.root / "worker" / "origin-v1"
 
     @property
+    def outages(self) -> Path:
+        """When the agent was last alive, and the last unclean ends of its host and engines."""
+        return self.root / "worker" / "outages-v1.json"
+
+    @property
     def leases(self) -> Path:
         """The directory with the deadlines of at-most-one tasks."""
         return self.root / "worker" / "leases"

@@ -17,6 +17,7 @@ from swarmd.state.state_dir import PRIVATE_DIR, PRIVATE_FILE, StateDir, swap_fil
 from swarmd.system.trees import remove_tree
 
 T = TypeVar("T")
+_SHUTDOWN_MARK: Final = "shut-down-v1"
 _DISK_THREAD: Final = ThreadPoolExecutor(1, thread_name_prefix="disk")
 DISK_EXECUTOR: Final[ContextVar[Executor]] = ContextVar("disk", default=_DISK_THREAD)
 """Replaced in the simulation, which has no threads."""
@@ -51,6 +52,16 @@ class TaskDirs:
         path = self.volatile.tasks / task_id / name
         return path if os.path.exists(path) else self.disk.tasks / task_id / name  # noqa: PTH110
 
+    def take_shutdown_mark(self, task_id: str) -> float:
+        """Delete the file of `mark_shutdown`, and return its Unix time, or 0 if there is none."""
+        path = self.disk.tasks / task_id / _SHUTDOWN_MARK
+        try:
+            marked_at = path.stat().st_mtime
+            path.unlink()
+        except OSError:
+            return 0.0
+        return marked_at
+
     def task_ids(self) -> set[str]:
         """Return the tasks that have a directory."""
         ids: set[str] = set()
@@ -67,6 +78,12 @@ class TaskDirs:
     def remove_volatile(self, task_id: str) -> None:
         if self.volatile != self.disk:
             remove_tree(self.volatile.tasks / task_id)
+
+
+def mark_shutdown(directory: Path) -> None:
+    """Record in a task's directory on the disk that `swarmd stop --tasks` is stopping it."""
+    with contextlib.suppress(OSError):  # A full disk must not prevent the stop.
+        write_file(directory / _SHUTDOWN_MARK, b"")
 
 
 def write_file(path: Path, data: bytes, mode: int = PRIVATE_FILE) -> None:

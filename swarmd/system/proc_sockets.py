@@ -23,13 +23,18 @@ class BoundSocket(NamedTuple):
 
 def open_files(pid: int) -> Iterator[str]:
     """Yield the targets of a process's descriptors, or raise PermissionError."""
+    return (target for _, target in open_descriptors(pid))
+
+
+def open_descriptors(pid: int) -> Iterator[tuple[str, str]]:
+    """Yield the path in /proc and the target of each descriptor, or raise PermissionError."""
     with (
         contextlib.suppress(FileNotFoundError, ProcessLookupError),  # The process has exited.
         os.scandir(f"/proc/{pid}/fd") as descriptors,
     ):
         for descriptor in descriptors:
             with contextlib.suppress(FileNotFoundError):  # It has closed this file.
-                yield str(Path(descriptor.path).readlink())
+                yield descriptor.path, str(Path(descriptor.path).readlink())
 
 
 def bound_sockets(protocol: str, process: int | str) -> Iterator[BoundSocket]:

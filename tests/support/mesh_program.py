@@ -18,6 +18,7 @@ from swarmd.clock import SystemClock
 from swarmd.concurrency import background
 from swarmd.logs import set_up
 from swarmd.state.state_dir import StateDir
+from swarmd.state.task_dirs import TaskDirs
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress.mesh import RoutingMesh
@@ -45,7 +46,7 @@ async def main(node_id: str, directory: str) -> None:
     state_dir.discovery.parent.mkdir(exist_ok=True)
     discovery = Discovery(clock, Random(1))
     routing = Routing(node_id, discovery, state_dir, host, clock)
-    mesh = RoutingMesh(routing, host, clock)
+    mesh = RoutingMesh(routing, host, TaskDirs(state_dir), clock)
     running: dict[str, api.Task] = {}
     closed: set[str] = set()
 

@@ -63,6 +63,7 @@ from workers.agent.status import StatusReporter
 from workers.agent.task_logs.archive import LogArchive
 from workers.agent.tasks.boots import Boot
 from workers.agent.tasks.config_cache import ConfigCache
+from workers.agent.tasks.outages import Outages
 from workers.agent.tasks.removal import Removal
 from workers.agent.tasks.task_db import TaskDb
 from workers.agent.tasks.task_set import TaskSet
@@ -77,6 +78,9 @@ class NodeHost:
         self.boot = Boot.current()
         self.network = NetworkHost()
         self.prober = Prober()
+
+    def has_exited(self, pid: int) -> bool:
+        return not os.path.exists(f"/proc/{pid}")  # noqa: PTH110 - never raises
 
     def guard(self, engines: Engines) -> Guard:
         return GuardClient(self.state_dir, engines.url_of)
@@ -106,6 +110,7 @@ class Runtime:
         rng: Random,
     ) -> None:
         config, state_dir = link.config, host.state_dir
+        dirs = TaskDirs(state_dir)
         self._link = link
         self._node_id = node_id
         self._engines = engines
@@ -134,7 +139,7 @@ class Runtime:
             disabled=config.networks == "off",
             data_path=config.data_path_addr,
         )
-        self._mesh = RoutingMesh(self.routing, host.network, clock)
+        self._mesh = RoutingMesh(self.routing, host.network, dirs, clock)
         self._dns = NodeDns(self.routing, state_dir, host.network, clock)
         connectivity = Connectivity(
             lambda: self.tasks.contact.is_connected, self._mesh.list_site_replicas
@@ -143,11 +148,19 @@ class Runtime:
         self._disk_monitor = host.disk_monitor(problems, clock, engines)
         self.log_archive = LogArchive(state_dir.retained_logs, config.max_retained_log_bytes, clock)
         self.reporter = Reporter(clock, rng)
+        self._outages = Outages(
+            host.network.file(state_dir.outages, is_durable=True),
+            [record.task for record in db.records if record.assigned],
+            boot=host.boot,
+            dirs=dirs,
+            has_exited=host.has_exited,
+            clock=clock,
+        )
         self.tasks = TaskSet(
             engines=engines,
             db=db,
             reporter=self.reporter,
-            dirs=TaskDirs(state_dir),
+            dirs=dirs,
             clock=clock,
             rng=rng,
             volumes=self._volumes,
@@ -161,11 +174,13 @@ class Runtime:
             guard=host.guard(engines),
             prober=host.prober,
             observe=self.data.observe,
+            outages=self._outages,
         )
         self._removal = Removal(self.tasks, state_dir.removed(node_id))
 
     async def describe(self, node: api.NodeDescription) -> None:
-        """Add the engines, volume plugins and networks to a node description."""
+        """Add the engines, volume plugins, networks and outages to a node description."""
+        self._outages.describe(node)
         await self._engines.describe(node)
         await self._volumes.describe(node)
         await self._networks.describe(node)
@@ -227,6 +242,7 @@ class Runtime:
                 group.create_task(self.routing.run(tasks.task_statuses, lambda: networks.node))
                 group.create_task(self._mesh.run())
                 group.create_task(self._removal.run())
+                group.create_task(self._outages.run())
                 group.create_task(self.data.run())
                 group.create_task(self.sites.run())
                 group.create_task(self.log_archive.run(tasks.assigned))
@@ -264,6 +280,7 @@ class Runtime:
 
     async def _stop_tasks_on_request(self, agent: Agent) -> None:
         await self._stop_requested.wait()
+        self._outages.begin_shutdown()
         await self.sites.shut_down()
         await shut_down(agent, self.tasks, self._clock)
         self._link.report(TasksStopped())

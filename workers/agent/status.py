@@ -61,6 +61,7 @@ class _LocalStates:
                 program = messages.program(summary, limit=_MAX_ABSENCES)
                 if not summary.replicas:  # they were stopped, or have left this node
                     program.state.state = State.STOPPED
+                program.slots.extend(item.task.slot for item in summary.replicas)
                 entry = summary, _Row(program.state, json.dumps(json_form.encode(program)))
             self._known[service_id] = entry
         return [row for _, row in self._known.values()]

@@ -150,6 +150,14 @@ class PublishesPorts(Controller, Protocol):
 
 
 @runtime_checkable
+class RecordsExit(Controller, Protocol):
+    """A controller whose engine records the time of an exit, even while no agent is running."""
+
+    async def exited_at(self) -> float:
+        """Return the Unix time at which the task exited, or 0 if it has not."""
+
+
+@runtime_checkable
 class Reloadable(Controller, Protocol):
     """A controller that can signal a running task and change its files."""
 

@@ -168,6 +168,10 @@ class NetworkHost:
         """Return the listeners of a task's processes, or None if they cannot be inspected."""
         return await asyncio.to_thread(listeners.list_task_listeners, task)
 
+    def is_held(self, listener: listeners.Listener) -> bool:
+        """Return whether a task still has a listener open under the same descriptor."""
+        return listener.is_held()
+
     async def find_conflicts(
         self, published: Mapping[PortKey, str], tasks: Sequence[tuple[api.Task, int]]
     ) -> Conflicts:

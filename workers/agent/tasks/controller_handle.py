@@ -5,11 +5,11 @@ from collections.abc import AsyncIterator, Callable
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults
+from swarmd.api import defaults, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.concurrency import time_limit
 from swarmd.logs import get_logger
-from workers.agent.executors import Controller, PublishesPorts, RunsCommands
+from workers.agent.executors import Controller, PublishesPorts, RecordsExit, RunsCommands
 from workers.agent.executors.errors import ExecutorError, TemporaryError, killed_message
 from workers.agent.tasks.task_record import TaskRecord
 from workers.agent.tasks.task_steps import Call
@@ -56,6 +56,9 @@ class ControllerHandle:
             return status
         async with self._optional("read the container status"):
             status.container.CopyFrom(await controller.container_status())
+        if self._record.missed_end and isinstance(controller, RecordsExit):
+            async with self._optional("read the time of an exit"):
+                status.timestamp.CopyFrom(times.timestamp(await controller.exited_at()))
         if self._record.task.endpoint.ports and isinstance(controller, PublishesPorts):
             async with self._optional("read the port status"):
                 if (ports := await controller.port_status()) is not None:

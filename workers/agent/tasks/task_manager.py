@@ -32,7 +32,7 @@ from workers.agent.tasks.handover import FindPeers
 from workers.agent.tasks.reloads import run_command
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.statuses import Statuses
-from workers.agent.tasks.task_record import SecretValues, TaskRecord
+from workers.agent.tasks.task_record import MissedEnd, SecretValues, TaskRecord
 from workers.agent.tasks.task_steps import Call, Lifecycle, Step
 from workers.agent.tasks.task_watch import TaskWatch
 from workers.common.reconcile import Failures
@@ -60,6 +60,7 @@ class TaskManager:
         starts: StartLimit,
         clock: Clock,
         rng: Random,
+        missed_end: MissedEnd | None = None,
         router: TrafficRouter | None = None,
         prober: Prober | None = None,
         on_status: Callable[["TaskManager"], None] = lambda _: None,
@@ -79,6 +80,7 @@ class TaskManager:
         self._before_remove = before_remove
         self._clock = clock
         self._record = TaskRecord(task, self._publish, clock, secret_values)
+        self._record.missed_end = missed_end
         self._engine = ControllerHandle(self._record, resolve)
         self._watch = TaskWatch(
             self._record, resolve, self._router, self._prober, clock, rng=rng, find_peers=find_peers

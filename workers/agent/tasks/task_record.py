@@ -1,21 +1,37 @@
 """A task's assignment, state and status, which only change together."""
 
 from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
 
 from swarmd import api, masking
 from swarmd.api import conditions, tasks, times
-from swarmd.api.conditions import StopReason
+from swarmd.api.conditions import StopReason, TaskCondition
 from swarmd.api.lifecycle import reloads
 from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.concurrency import Changes
 from swarmd.logs import fields, get_logger
+from swarmd.text import strip_colors
 from workers.agent.tasks import task_steps
 from workers.agent.tasks.task_steps import Lifecycle
 
 log = get_logger(__name__)
 
 SecretValues = Callable[[api.Task], Sequence[str] | None]
+HOST: Final = "host"
+"""What a task was lost with, if its host went down."""
+_MAX_LOCAL_EXITS: Final = 5  # of each final state, so that exits with 0 displace no crash
+_MAX_EXIT_CHARS: Final = 300
+
+
+class MissedEnd(NamedTuple):
+    """What is known about a run that ended while no agent was watching."""
+
+    alive_at: float
+    is_boot: bool = False
+    """Whether the run ended with its host."""
+    is_planned: bool = False
+    """Whether `swarmd stop --tasks` ended it."""
 
 
 class TaskRecord(Changes):
@@ -33,6 +49,7 @@ class TaskRecord(Changes):
         self.status = task.status
         self.state = Lifecycle.of(task)
         self.uptime = 0.0
+        self.missed_end: MissedEnd | None = None
         self._on_status = on_status
         self._clock = clock
         self._secret_values = secret_values
@@ -52,7 +69,7 @@ class TaskRecord(Changes):
 
     def mask(self, error: str) -> str:
         """Hide credentials in an error, and the task's variables in any output that it quotes."""
-        cause, output = conditions.split_output(error)
+        cause, output = conditions.split_output(strip_colors(error))
         if output and (values := self._secret_values(self.task)) is not None:
             output = masking.replace_values(output, dict.fromkeys(values, masking.MASK))
             cause += masking.hide_values(output, self.task.spec.container.env)
@@ -81,13 +98,50 @@ class TaskRecord(Changes):
     ) -> None:
         """Record the result of a step. `details` may have an error, a container and ports."""
         if state < self.status.state:  # a new run
-            self.state, self.status = self.state.reach(state), api.TaskStatus()
+            exits = self._list_exits()
+            self.state, self.status = self.state.reach(state), api.TaskStatus(local_exits=exits)
         if task_steps.is_terminal(state):
             self.uptime = self.status_age if self.state.is_started else 0.0
         status = self._build(state, message, details.err if details else "", details)
         self.state = self.state.reach(status.state)
-        self._publish(status)
+        at = 0.0
+        if self.missed_end and task_steps.is_terminal(state):
+            at, self.missed_end = self._date_missed_end(status, self.missed_end, details), None
+        self._publish(status, at)
         self.notify()
+
+    def _date_missed_end(
+        self, status: api.TaskStatus, missed: MissedEnd, details: api.TaskStatus | None
+    ) -> float:
+        """Return when the run ended, and correct the status if it was not lost with its engine."""
+        if TaskCondition.ENGINE_LOST.holds(status):
+            if missed.is_planned:
+                tasks.mark_stopped_by_shutdown(status, self.task.id)
+            elif missed.is_boot:
+                status.err = tasks.engine_lost_message(self.task.id, HOST)
+            at = missed.alive_at
+        else:
+            at = (times.seconds(details.timestamp) if details else 0.0) or self._clock.now()
+        at = min(max(at, times.seconds(self.status.timestamp)), self._clock.now())
+        self.uptime = max(0.0, self.uptime - (self._clock.now() - at))
+        return at
+
+    def _list_exits(self) -> list[api.TaskStatus.Exit]:
+        """Return the exits that a manager may not have seen, including the one that just ended."""
+        status, exits = self.status, list(self.status.local_exits)
+        if not task_steps.is_terminal(status.state):  # An operator has restarted it.
+            return exits
+        same = [item for item in exits if item.state == status.state]
+        if len(same) >= _MAX_LOCAL_EXITS:
+            exits.remove(same[0])
+        last = api.TaskStatus.Exit(
+            at=times.seconds(status.timestamp),
+            state=status.state,
+            message=status.message,
+            err=status.err[:_MAX_EXIT_CHARS],
+            uptime_seconds=self.uptime,
+        )
+        return [*exits, last]
 
     def expected_failure(self) -> api.TaskStatus:
         """Return the status that a task with a verdict will end with, without its exit code."""
@@ -129,13 +183,13 @@ class TaskRecord(Changes):
         was_reloaded = TaskLabel.RELOAD.is_set(self.task)
         return reloads.acknowledgement(self.task) if was_reloaded else "started"
 
-    def _publish(self, status: api.TaskStatus) -> None:
+    def _publish(self, status: api.TaskStatus, at: float = 0.0) -> None:
         if status == self.status:
             return
         keeps_time = status.state == api.TaskState.RUNNING or self.state.stop_reason
         if status.state != self.status.state or not keeps_time:
             self._status_at = self._clock.monotonic()
-            status.timestamp.CopyFrom(times.timestamp(self._clock.now()))
+            status.timestamp.CopyFrom(times.timestamp(at or self._clock.now()))
         log.debug("task state", extra=self.fields(now=tasks.state_name(status.state)))
         self.status = status
         self._on_status()

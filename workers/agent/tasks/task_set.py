@@ -44,6 +44,7 @@ from workers.agent.tasks.config_cache import ConfigCache
 from workers.agent.tasks.dependencies import DependencySet
 from workers.agent.tasks.handover import Peer
 from workers.agent.tasks.local_restarts import LocalRestarts, same_replica
+from workers.agent.tasks.outages import Outages
 from workers.agent.tasks.socket_retention import SocketRetention
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.statuses import Statuses
@@ -82,9 +83,11 @@ class TaskSet:
         guard: Guard | None = None,
         prober: Prober | None = None,
         observe: Callable[[api.Task, api.TaskStatus], None] = lambda *_: None,
+        outages: Outages | None = None,
     ) -> None:
         """Initialize the set. Omit `volumes` or `networks` to disable CSI or overlay networks."""
         self._observe = observe
+        self._outages = outages
         self._networks = networks
         self._artifacts = artifacts
         self._engines = engines
@@ -360,6 +363,7 @@ class TaskSet:
             resolve=self._controller,
             statuses=self._statuses,
             starts=self._starts,
+            missed_end=self._outages.missed_ends.pop(task.id, None) if self._outages else None,
             router=self._router,
             on_status=self._on_status,
             prober=self._prober,
@@ -410,6 +414,8 @@ class TaskSet:
             self._unsupervised.pop(manager.task.id, None)
             self.leases.release(manager.task.id)
             self.restarts.record_exit(manager)
+            if self._outages is not None:
+                self._outages.observe_exit(manager.snapshot())
             if self._networks is not None:
                 self._networks.wake()
         elif manager.state.started_locally:

@@ -1,12 +1,14 @@
-"""Watch a task that has started: its health, memory, ports and reloads.
+"""Watch a task that has started: its health, memory, ports, temporary files and reloads.
 
 Nothing here stops a task. A finding becomes a stop reason or a part of the status.
 """
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import AsyncExitStack, aclosing, nullcontext, suppress
 from functools import partial
 from random import Random
+from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions, tasks
@@ -24,7 +26,7 @@ from workers.agent.executors.errors import AlreadyStartedError, ExitError
 from workers.agent.executors.health import Health, HealthState, Updates
 from workers.agent.networks.router import TrafficRouter
 from workers.agent.probes import Prober
-from workers.agent.tasks import memory_watch
+from workers.agent.tasks import memory_watch, temporary_watch
 from workers.agent.tasks.controller_handle import Resolve
 from workers.agent.tasks.handover import FindPeers, Handover
 from workers.agent.tasks.reloads import reload_task
@@ -32,6 +34,12 @@ from workers.agent.tasks.task_record import TaskRecord
 from workers.agent.tasks.task_steps import Call
 
 log = get_logger(__name__)
+
+_PORT_ERRORS: Final = (
+    TaskCondition.LOOPBACK_ONLY,
+    TaskCondition.PORT_CONFLICT,
+    TaskCondition.NOT_LISTENING,
+)
 
 
 class TaskWatch:
@@ -77,7 +85,11 @@ class TaskWatch:
     async def wait(self, controller: Controller) -> None:
         """Watch a running task until it exits. Only the watchers that it needs are started."""
         task = self._record.task
-        needs_upkeep = _may_use_ports(task) or options.of_task(task).restart_memory
+        needs_upkeep = (
+            _may_use_ports(task)
+            or options.of_task(task).restart_memory
+            or temporary_watch.has_directory(task)
+        )
         async with AsyncExitStack() as watchers:
             await watchers.enter_async_context(background(self._follow_engine(controller)))
             if _may_have_check(task):
@@ -182,8 +194,11 @@ class TaskWatch:
                 if TaskCondition.PORT_PENDING.holds(record.status):
                     group.create_task(self._report_forwarding())
                 if _may_use_ports(task):
-                    ports = self._router.watch_ports(record.snapshot(), self._report_ports)
-                    group.create_task(ports)
+                    report = partial(self._report_finding, _PORT_ERRORS)
+                    group.create_task(self._router.watch_ports(record.snapshot(), report))
+                if temporary_watch.has_directory(task):
+                    report = partial(self._report_finding, (TaskCondition.TEMPORARY_FULL,))
+                    group.create_task(temporary_watch.watch(record.snapshot(), report, self._clock))
                 if threshold and not tasks.belongs_to_job(task):
                     measure = partial(memory_watch.resident_bytes, task, record.status)
                     await memory_watch.watch(threshold, measure, self._report_memory, self._clock)
@@ -209,9 +224,9 @@ class TaskWatch:
         status = self._record.status
         self._annotate("started", status.err, is_unhealthy=conditions.is_unhealthy(status))
 
-    def _report_ports(self, error: str) -> None:
+    def _report_finding(self, own: Sequence[TaskCondition], error: str) -> None:
+        """Set or clear the status error, unless it has another source than the `own` conditions."""
         status = self._record.status
-        own = (TaskCondition.LOOPBACK_ONLY, TaskCondition.PORT_CONFLICT)
         if error != status.err and (not status.err or any(item.holds(status) for item in own)):
             self._record.annotate(status.message, error)
 

@@ -157,6 +157,9 @@ class SimulatedNetworkHost(NetworkHost):
         process = await asyncio.to_thread(self.engine.find, task.status.container.pid)
         return [Listener("tcp", ANY_ADDRESS, process.port, "")] if process else None
 
+    def is_held(self, listener: Listener) -> bool:
+        return True
+
     async def find_conflicts(
         self, published: Mapping[PortKey, str], tasks: Sequence[tuple[api.Task, int]]
     ) -> Conflicts:

@@ -68,6 +68,9 @@ class SimulatedNodeHost(NodeHost):
             remove_tree(directory)
             directory.mkdir()
 
+    def has_exited(self, pid: int) -> bool:
+        return self.network.engine.find(pid) is None
+
     def guard(self, engines: Engines) -> SimulatedGuard:
         return self._guard
 

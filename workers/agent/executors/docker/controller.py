@@ -218,6 +218,10 @@ class DockerController:
         except GoneError:
             return api.ContainerStatus()
 
+    async def exited_at(self) -> float:
+        current = await self._state()
+        return current.finished[0] + current.finished[1] / 1e9 if current.has_exited else 0.0
+
     async def port_status(self) -> api.PortStatus:
         """Return the container's current host-mode port bindings."""
         try:

@@ -19,6 +19,7 @@ from docker import APIClient
 from docker.errors import APIError
 
 from swarmd.state.state_dir import StateDir
+from swarmd.state.task_dirs import mark_shutdown
 from swarmd.system.commands import CommandError
 from workers.agent.executors.docker import networks, ownership, state
 from workers.agent.executors.docker.container import OWNER_LABEL, TASK_ID_LABEL
@@ -106,6 +107,7 @@ def _mark_interrupted(client: APIClient, tasks_dir: Path, container: str) -> Non
     current = state.read(inspected)
     task_id = inspected["Config"]["Labels"].get(TASK_ID_LABEL, "")
     if task_id.isalnum() and not current.has_exited:
+        mark_shutdown(tasks_dir / task_id)
         with contextlib.suppress(OSError):  # a full disk must not prevent the stop
             RunMarker.INTERRUPTED.write(tasks_dir / task_id, current)
 

@@ -30,6 +30,7 @@ class ContainerState:
     started: Timestamp = (0, 0)
     uses_host_network: bool = False
     address: str = ""
+    finished: Timestamp = (0, 0)
 
     @property
     def is_created(self) -> bool:
@@ -66,6 +67,7 @@ def read(inspected: Mapping[str, Any]) -> ContainerState:
         stop_signal=config.get("StopSignal") or "",
         tty=config.get("Tty", False),
         started=timestamps.parse(state.get("StartedAt", "")) or (0, 0),
+        finished=timestamps.parse(state.get("FinishedAt", "")) or (0, 0),
         uses_host_network="host" in networks,
         address=(networks.get("bridge") or {}).get("IPAddress", ""),
     )

@@ -230,6 +230,10 @@ class SupervisorController:
             container_id=status.namespec, pid=status.pid, exit_code=status.exit_code
         )
 
+    async def exited_at(self) -> float:
+        status = await self._link.status(self._task.id)
+        return status.ended_at if status and status.ended else 0.0
+
     async def port_status(self) -> api.PortStatus | None:
         return self._network.port_status()
 

@@ -22,7 +22,7 @@ from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir
-from swarmd.state.task_dirs import TaskDirs
+from swarmd.state.task_dirs import TaskDirs, mark_shutdown
 from swarmd.state.task_file import read_tasks
 from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
 from workers.agent.executors.supervisor import leftovers, program
@@ -184,7 +184,10 @@ async def _stop_all(state_dir: StateDir) -> None:
     while True:
         with contextlib.suppress(ShuttingDownError):
             async with find(state_dir) as holders:
-                return await stop(running_copies(holders), tasks)
+                copies = running_copies(holders)
+                for copy in copies:
+                    mark_shutdown(state_dir.tasks / copy.status.task_id)
+                return await stop(copies, tasks)
         await asyncio.sleep(_RETRY_SECONDS)
 
 

@@ -1,13 +1,14 @@
 """Find listening sockets by reading /proc."""
 
+import contextlib
+import os
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.system.proc_sockets import bound_sockets
-from swarmd.system.socket_owners import visible_files
+from swarmd.system.proc_sockets import bound_sockets, open_descriptors
 from swarmd.system.task_usage import UsageReader
 
 _PROC: Final = Path("/proc")
@@ -25,6 +26,15 @@ class Listener:
     backlog: int = field(default=0, compare=False)
     """The number of connections that are waiting to be accepted."""
     is_loopback: bool = False
+    descriptor: str = field(default="", compare=False)
+    """For a task's listener, a path in /proc that refers to it."""
+
+    def is_held(self) -> bool:
+        """Return whether the descriptor is still open. This costs one system call."""
+        try:
+            return os.readlink(self.descriptor) == f"socket:[{self.inode}]"  # noqa: PTH115
+        except OSError:
+            return False
 
 
 def list_listeners(protocol: str, process: str = "self") -> Iterator[Listener]:
@@ -41,16 +51,19 @@ def list_task_listeners(task: api.Task) -> list[Listener] | None:
     """Return the listeners of a task's processes, or None if they cannot be inspected."""
     try:
         pids = UsageReader().list_pids(task)
-        files = {target for pid in pids for target in visible_files(pid)}
     except OSError:
         return None
+    files: dict[str, str] = {}
+    for pid in reversed(pids):  # Prefer the first process, which usually outlasts its workers.
+        with contextlib.suppress(OSError):
+            files |= {target: path for path, target in open_descriptors(pid)}
     if not any(target.startswith("socket:") for target in files):
         return [] if files else None
     return [
-        listener
+        replace(listener, descriptor=path)
         for protocol in ("tcp", "udp")
         for listener in list_listeners(protocol, str(task.status.container.pid))
-        if f"socket:[{listener.inode}]" in files
+        if (path := files.get(f"socket:[{listener.inode}]"))
     ]
 
 

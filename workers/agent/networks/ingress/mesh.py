@@ -14,9 +14,9 @@ from swarmd.api import conditions, networks, tasks
 from swarmd.clock import Clock
 from swarmd.concurrency import Watched, cancel_and_wait, time_limit
 from swarmd.logs import fields, get_logger
+from swarmd.state.task_dirs import TaskDirs
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress import (
-    loopback,
     plan,
     port_conflicts,
     readiness,
@@ -40,6 +40,7 @@ from workers.agent.networks.ingress.plan import (
     Plan,
     PublishedPort,
 )
+from workers.agent.networks.ingress.port_watch import PortWatch
 from workers.agent.networks.overlay.link_monitor import RULES
 from workers.agent.networks.router import TrafficRouter
 from workers.agent.networks.routing import Routing
@@ -58,12 +59,13 @@ _DEVICE_POLL_INTERVAL: Final = 0.2
 class RoutingMesh(TrafficRouter):
     """This node's published ports and virtual IPs. They stay installed if `run` is cancelled."""
 
-    def __init__(self, routing: Routing, host: NetworkHost, clock: Clock) -> None:
+    def __init__(self, routing: Routing, host: NetworkHost, dirs: TaskDirs, clock: Clock) -> None:
         self._host = host
         self._routing = routing
         self._view = routing.view
         self._clock = clock
         self._balancer = Balancer(routing.view, host, clock)
+        self._port_watch = PortWatch(routing.view, host, dirs, clock)
         self._ipv6_proxy = host.ipv6_proxy(clock)
         self._table = host.table(ruleset.NAME)
         self._timeouts = ConntrackTimeouts(host, clock)
@@ -107,6 +109,7 @@ class RoutingMesh(TrafficRouter):
         async with self._group:
             self._group.create_task(self._balancer.run())
             self._group.create_task(self._watch_view())
+            self._group.create_task(self._port_watch.run())
             for table in (self._table, self._timeouts.table):
                 self._group.create_task(table.watch(self._loop.wake, self._clock))
             with self._host.watch_links(self._loop.resync, RULES):
@@ -144,11 +147,12 @@ class RoutingMesh(TrafficRouter):
                 return
 
     async def watch_ports(self, task: api.Task, report: Callable[[str], None]) -> None:
-        loopback_error = ""
+        is_closed = conditions.TaskCondition.NOT_LISTENING.holds(task.status)
+        listener_error = task.status.err if is_closed else ""
 
         def update(error: str) -> None:
-            nonlocal loopback_error
-            loopback_error = error
+            nonlocal listener_error
+            listener_error = error
             report(self._port_errors.value.get(task.id) or error)
 
         if self._ports and not self._has_new_task():
@@ -156,9 +160,9 @@ class RoutingMesh(TrafficRouter):
         self._last_start = self._clock.monotonic()
         async with asyncio.TaskGroup() as group:
             if task.endpoint.ports:
-                group.create_task(loopback.watch(task, self._view, update, self._host, self._clock))
+                group.create_task(self._port_watch.watch(task, update))
             async for _ in self._port_errors:
-                update(loopback_error)
+                update(listener_error)
 
     def _has_new_task(self) -> bool:
         return self._clock.monotonic() < self._last_start + _STARTUP_SECONDS

@@ -1,0 +1,96 @@
+"""A port that loses its listener, in virtual time."""
+
+import asyncio
+import contextlib
+
+from swarmd import api
+from swarmd.concurrency import Watched, background
+from swarmd.state.state_dir import StateDir
+from swarmd.state.task_dirs import TaskDirs
+from tests.unit.agent.tasks.test_local_restarts import virtual_time
+from workers.agent.networks.ingress.listeners import Listener
+from workers.agent.networks.ingress.port_watch import PortWatch
+from workers.agent.networks.view import RoutingView
+from workers.simulation.clock import SimulatedClock
+
+CLOSED = "stopped listening on port 80, although its process still runs"
+
+
+class Host:
+    """One task, which publishes ports 80 and 81."""
+
+    def __init__(self, directory):
+        self.dirs = TaskDirs(StateDir(directory))
+        self.dirs.volatile.tasks.mkdir(parents=True)
+        self.own, self.others, self.scans = {80, 81}, set(), 0
+        self.task = api.Task(id="t", endpoint={"ports": [{"target_port": 80}, {"target_port": 81}]})
+
+    async def task_listeners(self, task):
+        self.scans += 1
+        return [Listener("tcp", "0.0.0.0", port, str(port)) for port in self.own]
+
+    def listening_ports(self, pid):
+        return frozenset(self.own | self.others)
+
+    def is_held(self, listener):
+        return listener.port in self.own
+
+    @contextlib.asynccontextmanager
+    async def agent(self):
+        watch = PortWatch(Watched(RoutingView()), self, self.dirs, SimulatedClock())
+        reports = watch.watch(self.task, lambda error: setattr(self.task.status, "err", error))
+        async with background(watch.run()), background(reports):
+            await asyncio.sleep(1)
+            yield
+
+    async def error_after(self, seconds):
+        await asyncio.sleep(seconds)
+        return self.task.status.err
+
+
+@virtual_time
+async def test_closed_port_is_reported_after_30_seconds_until_it_opens(tmp_path):
+    host = Host(tmp_path)
+    async with host.agent():
+        assert ("", 1) == (await host.error_after(3600), host.scans)
+        host.own.remove(80)
+        assert "" == await host.error_after(29)
+        assert CLOSED == await host.error_after(17)
+        host.own.add(80)
+        assert "" == await host.error_after(6)
+
+
+@virtual_time
+async def test_short_gaps_do_not_add_up(tmp_path):
+    host = Host(tmp_path)
+    async with host.agent():
+        for _ in range(5):
+            host.own = set()
+            assert "" == await host.error_after(29)
+            host.own = {80}
+            host.others = {81}
+            assert "" == await host.error_after(6)
+
+
+@virtual_time
+async def test_port_that_never_opened_is_ignored_and_delays_no_other(tmp_path):
+    host = Host(tmp_path)
+    host.own = {80}
+    async with host.agent():
+        assert "" == await host.error_after(3600)
+        host.own = set()
+        assert CLOSED == await host.error_after(46)
+
+
+@virtual_time
+async def test_next_agent_knows_the_ports_of_the_same_run(tmp_path):
+    host = Host(tmp_path)
+    async with host.agent():
+        host.own = {81}
+    async with host.agent():
+        assert CLOSED == await host.error_after(36)
+    async with host.agent():
+        assert CLOSED == await host.error_after(0)
+    host.task.status.CopyFrom(api.TaskStatus(container={"pid": 2}))
+    async with host.agent():
+        assert "" == await host.error_after(100)
