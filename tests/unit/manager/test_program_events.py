@@ -4,14 +4,17 @@ from random import Random
 
 import pytest
 
-from swarmd.api.lifecycle import switching
+from swarmd.api import times
+from swarmd.api.lifecycle import memory_restarts, switching
 from swarmd.api.protos.programs_pb2 import OutputLine
+from swarmd.api.replicas.summary import Summary
 from swarmd.concurrency import background
 from tests.unit.manager.deployments.stacks import Stacks, member, migration, report
 from workers.manager.journal import pages
 from workers.manager.journal.journal import Journal
 from workers.manager.log_tails import likely_cause
 from workers.manager.programs import events
+from workers.manager.states.facts import facts_of
 
 
 @pytest.fixture
@@ -64,3 +67,46 @@ async def test_successful_runs_share_a_row_and_evict_no_failure(plane, monkeypat
 )
 def test_likely_cause(output, cause):
     assert likely_cause([OutputLine(text=line) for line in output.splitlines()]) == cause
+
+
+async def test_exit_without_a_manager_has_its_own_time_and_cause(plane):
+    await plane.run(member("web", 1))
+    await plane.wait(100)
+    (task,), at = plane.running(plane.service()), plane.clock.now() - 60
+    ended = {"at": at, "state": "FAILED", "err": "exit 3", "uptime_seconds": 40}
+    await plane.change(task, lambda task: task.status.local_exits.add(**ended))
+    await plane.wait(1)
+    entry = events.read(plane.store.view(), plane.service())[-1].event.entry
+    assert (entry.what, entry.why, entry.tasks[0].uptime_seconds) == ("crashed", "exit 3", 40)
+    assert times.seconds(entry.at) == pytest.approx(at)
+
+
+async def test_restarts_for_memory_are_counted_listed_and_a_problem(plane):
+    def summarize():
+        return Summary(facts_of(plane.store.view(), plane.service(), plane.clock.now()))
+
+    await plane.run(member("web", 1))
+    for count, state in enumerate(("running", "running", "failing", "failing"), 1):
+        (task,) = plane.running(plane.service())
+        request = memory_restarts.request(2 << 20, 1 << 20)
+        await plane.change(task, lambda task, err=request: setattr(task.status, "err", err))
+        await plane.wait(20)
+        assert (summarize().restarts, summarize().state) == (count, state)
+    (row,) = (row for row in events.read(plane.store.view(), plane.service()) if row.is_exit)
+    assert (row.event.entry.why, row.event.count) == ("it exceeded its memory threshold", 4)
+    await plane.wait(30)
+    assert summarize().state == "running"
+
+
+async def test_stopping_leader_writes_its_last_events():
+    async with Stacks() as plane:
+        await plane.start_leader()
+        await plane.connect("a")
+        await plane.run(member("web", 1))
+        async with background(Journal(plane.store, plane.clock, Random(1)).run()):
+            await plane.wait(1)
+            (task,) = plane.running(plane.service())
+            await plane.change(task, lambda task: task.status.local_exits.add(state="FAILED"))
+            await plane.advance(0.01)
+            assert rows(plane, "web") == [("deployed", 1)]
+        assert rows(plane, "web") == [("deployed", 1), ("crashed", 1)]

@@ -46,6 +46,7 @@ class Note(NamedTuple):
     successor_id: str = ""
     uptime_seconds: float = 0.0
     category: Category | None = None  # set for an event
+    at: float = 0.0  # set if it happened before the store learned of it
 
     @property
     def owner_id(self) -> str:
@@ -55,7 +56,7 @@ class Note(NamedTuple):
         return self.service_id or self.node_id or self.task_node_id
 
 
-Key = tuple[str, str, str, str]
+Key = tuple[str, str, str, str, int]
 
 
 class EntryBuffer:
@@ -78,9 +79,9 @@ class EntryBuffer:
 
     def _add(self, note: Note, now: float) -> None:
         entries = self._entries.setdefault(note.owner_id, {})
-        key = (note.what, note.why, note.service_id, note.node_id)
+        key = (note.what, note.why, note.service_id, note.node_id, int(note.at))
         if key not in entries and len(entries) >= MAX_ENTRIES_PER_OWNER:
-            key = (note.what, VARIOUS, note.service_id, "")
+            key = (note.what, VARIOUS, note.service_id, "", 0)
         entry = entries.get(key)
         if entry is None:
             entry = entries[key] = _new_entry(note, key, now)
@@ -97,9 +98,9 @@ class EntryBuffer:
 
 
 def _new_entry(note: Note, key: Key, now: float) -> JournalEntry:
-    what, why, service_id, node_id = key
+    what, why, service_id, node_id, _ = key
     return JournalEntry(
-        at=times.timestamp(now),
+        at=times.timestamp(min(note.at or now, now)),
         what=what,
         why=why[:MAX_REASON_LENGTH],
         service_id=service_id,

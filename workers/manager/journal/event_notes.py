@@ -8,6 +8,7 @@ from typing import Any
 
 from swarmd import api
 from swarmd.api import conditions, services, tasks, times
+from swarmd.api.conditions import TaskCondition, UpdateCondition
 from swarmd.api.display import unclean_stops
 from swarmd.api.display.words import counted
 from swarmd.api.jobs import runs
@@ -15,9 +16,10 @@ from swarmd.api.lifecycle import moves, stopping
 from swarmd.api.releases import revisions
 from swarmd.api.replicas import failures
 from swarmd.store import Event, ReadTx, Updated, by
+from workers.manager import local_exits
 from workers.manager.journal import task_notes
 from workers.manager.journal.entries import Category, Note
-from workers.manager.placement import local_data
+from workers.manager.placement import causes, local_data
 
 _Happening = tuple[Category, str, str]
 
@@ -27,8 +29,10 @@ def is_relevant(event: Any) -> bool:
     if tasks.is_stopped_replica(event.object) != tasks.is_stopped_replica(event.old):
         return True
     new, old = event.object.status, event.old.status
+    if new.local_exits != old.local_exits:
+        return True
     if new.state == api.TaskState.RUNNING:
-        return conditions.is_unhealthy(new) != conditions.is_unhealthy(old)
+        return _is_impaired(new) != _is_impaired(old)
     return bool(new.state > api.TaskState.RUNNING >= old.state)
 
 
@@ -41,24 +45,54 @@ def describe(event: Event, tx: ReadTx) -> Iterator[Note]:
         for category, what, why in _of_service(new, old, tx):
             yield Note(what, why, new.id, new.spec.annotations.name, category=category)
     elif isinstance(new, api.Task) and tasks.belongs_to_service(new):
-        has_ended = tasks.is_running(old) and tasks.is_terminal(new)
-        uptime = times.seconds(new.status.timestamp) - times.seconds(old.status.timestamp)
-        for category, what, why in (*_of_status(new, old), *_of_decision(new, old, tx)):
-            note = task_notes.task_note(new, what, why)
-            yield note._replace(category=category, uptime_seconds=max(0.0, uptime) * has_ended)
+        yield from _of_local_exits(new, old)
+        at, uptime = 0.0, 0.0
+        if tasks.is_terminal(new) and not tasks.is_terminal(old):
+            at = times.seconds(new.status.timestamp)
+            if tasks.is_running(old) and new.status.local_exits == old.status.local_exits:
+                uptime = at - times.seconds(old.status.timestamp)
+        for happening in (*_of_status(new, old), *_of_decision(new, old, tx)):
+            yield _task_note(new, happening, at, uptime)
+
+
+def _task_note(task: api.Task, happening: _Happening, at: float, uptime: float) -> Note:
+    """Date an event by its node's clock, unless that is obviously wrong."""
+    category, what, why = happening
+    return task_notes.task_note(task, what, why)._replace(
+        category=category,
+        at=at if at >= tasks.created(task) else 0.0,
+        uptime_seconds=max(0.0, uptime),
+    )
+
+
+def _of_local_exits(new: api.Task, old: api.Task) -> Iterator[Note]:
+    known = local_exits.find_new(new, old)
+    if (count := task_notes.new_local_restarts(new, old) - len(known)) > 0:
+        why = f"{counted(count, 'time')} while no manager was reachable"
+        yield _task_note(new, (Category.FAILURE, "exited", why), known[0].at if known else 0.0, 0.0)
+    for ended in known:
+        happening = _describe_exit(local_exits.as_task(new, ended))
+        yield _task_note(new, happening, ended.at, ended.uptime_seconds)
+
+
+def _is_impaired(status: api.TaskStatus) -> bool:
+    """Return whether a task keeps running, although it does not work."""
+    return status.state == api.TaskState.RUNNING and (
+        conditions.is_unhealthy(status)
+        or TaskCondition.NOT_LISTENING.holds(status)
+        or TaskCondition.TEMPORARY_FULL.holds(status)
+    )
 
 
 def _of_status(new: api.Task, old: api.Task) -> Iterator[_Happening]:
-    if count := task_notes.new_local_restarts(new, old):
-        yield Category.FAILURE, "exited", f"{counted(count, 'time')} while no manager was reachable"
     if reason := unclean_stops.reason(new, old):
         yield Category.CHANGE, "killed", reason
     elif tasks.is_terminal(new) and not tasks.is_terminal(old):
         if tasks.is_wanted_job(old) and not tasks.was_skipped(new):
             yield _describe_exit(new)
-    elif conditions.is_unhealthy(new.status) and not conditions.is_unhealthy(old.status):
+    elif _is_impaired(new.status) and not _is_impaired(old.status):
         yield Category.FAILURE, "unhealthy", new.status.err
-    elif conditions.is_unhealthy(old.status) and tasks.is_serving(new):
+    elif _is_impaired(old.status) and tasks.is_serving(new) and not _is_impaired(new.status):
         yield Category.CHANGE, "healthy", ""
     elif moves.is_unschedulable(new) and new.status.err != old.status.err:
         yield Category.CHANGE, "pending", new.status.err
@@ -68,6 +102,8 @@ def _describe_exit(task: api.Task) -> _Happening:
     is_job, error = tasks.belongs_to_job(task), task.status.err or task.status.message
     if tasks.was_stopped_by_shutdown(task):
         return Category.CHANGE, "stopped", "its server was shut down"
+    if tasks.lost_engine(task) and (source := TaskCondition.LOST_WITH.detail(task.status)):
+        return Category.FAILURE, "lost", f"its {source} went down"
     if not tasks.has_outcome(task):
         return Category.FAILURE, "lost", error
     if failures.has_failed(task):
@@ -88,7 +124,8 @@ def _of_decision(new: api.Task, old: api.Task, tx: ReadTx) -> Iterator[_Happenin
     elif tasks.is_wanted_job(old) and not (tasks.is_wanted_job(new) or tasks.is_terminal(new)):
         if moves.reason(old, node):
             note = task_notes.describe_move(new, new, tx)
-            yield Category.CHANGE, note.what, note.why
+            is_too_large = causes.of_move(old, node) is causes.Cause.MEMORY_LIMIT
+            yield Category.FAILURE if is_too_large else Category.CHANGE, note.what, note.why
         elif reason := task_notes.node_loss_reason(new, node):
             yield Category.FAILURE, "lost", reason
 
@@ -104,6 +141,9 @@ def _of_service(new: api.Service, old: api.Service, tx: ReadTx) -> Iterator[_Hap
             yield Category.CHANGE, "restarted", ""
     elif services.update_paused(new) and not (services.update_paused(old) or services.is_job(new)):
         yield Category.CHANGE, "paused", "the update replaces no more replicas"
+    elif services.job_iteration(new) > services.job_iteration(old):
+        if UpdateCondition.RUN_REPLACES.holds(new.update_status):
+            yield Category.FAILURE, "replaced", "it had not ended when the next run was due"
     elif runs.has_failed(new) and not runs.has_failed(old):
         run = services.job_iteration(new)
         own = (

@@ -1,6 +1,7 @@
 """The component that turns store events into journal pages."""
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from random import Random
@@ -13,6 +14,7 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalEntry, JournalPage
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
+from swarmd.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Committed, Event, ReadTx, Select, Store, WatchOverflowError, WriteTx
@@ -23,6 +25,7 @@ from workers.manager.journal.pages import PageIndex, split
 
 log = get_logger(__name__)
 FLUSH_SECONDS: Final = 0.1
+_LAST_WRITE_SECONDS: Final = 0.5
 LOST: Final = Note("lost track", "too many changes at once: some decisions are missing here")
 Change = Callable[[WriteTx], JournalPage]
 
@@ -75,7 +78,13 @@ class Journal:
     async def _flush_loop(self) -> None:
         while True:
             await self._has_entries.wait()
-            await self._clock.sleep(FLUSH_SECONDS)
+            try:
+                await self._clock.sleep(FLUSH_SECONDS)
+            except asyncio.CancelledError:  # A shutdown ends the manager right after the tasks.
+                with contextlib.suppress(TimeoutError, SwarmError):
+                    async with time_limit(_LAST_WRITE_SECONDS):
+                        await self._write(self._buffer.drain())
+                raise
             self._has_entries.clear()
             await self._write(self._buffer.drain())
 

@@ -26,6 +26,11 @@ class Row(NamedTuple):
     event: ProgramEvent
     category: Category
 
+    @property
+    def is_exit(self) -> bool:
+        """Whether the event is a failure or an exit, other than the success of a job."""
+        return self.category is Category.FAILURE or self.event.entry.what == "exited"
+
 
 def read(
     tx: ReadTx, service: api.Service, replica: api.Task | None = None, since: float = 0.0
