@@ -6,9 +6,10 @@ from swarmd.concurrency import background
 from swarmd.ctl.client.connection import connect
 from swarmd.ctl.client.resolve import local_node_id
 from swarmd.ctl.servers.roll import draining
-from swarmd.ctl.servers.roll.position import Lock, LockLostError, Position, Stored, require_unlocked
+from swarmd.ctl.servers.roll.position import Lock, LockLostError, Stored, require_unlocked
 from swarmd.ctl.settings import Settings
 from swarmd.errors import FailedPreconditionError
+from swarmd.rpc.rolls import Position
 from tests.support.cluster import RealNode
 
 
@@ -64,6 +65,24 @@ async def test_repeated_steps_restore_the_availability(node, control, earlier, e
         )
     assert [line.split()[0] for line in seen] == expected.split()
     assert ["rebooting" in line for line in seen] == [True, True, True, False, False]
+
+
+async def test_abandoned_roll_is_a_problem_while_it_holds_a_node(node, control):
+    node.ctl_process("node", "update", "--availability", "active", "self")
+    lock = Lock(control, Position("job", node_id=await local_node_id(control)), None)
+    await lock.save()
+    await draining.pause(control, lock.position.node_id)
+    assert node.swarmd("status", "--check").returncode == 0
+    await lock.save(release=True)
+    result = node.swarmd("status", "--check")
+    assert (result.returncode, "paused" in result.stdout.splitlines()[0]) == (4, True)
+    await draining.restore(control, lock.position.node_id)
+    result = node.swarmd("status", "--check")
+    assert (result.returncode, "Warning: a roll has stopped" in result.stdout) == (0, True)
+    lock = Lock(control, lock.position, await Stored.read(control))
+    await lock.save()
+    await lock.delete()
+    assert "roll" not in node.swarmd("status").stdout
 
 
 @pytest.mark.parametrize("command", ["", "false && reboot", "exit; sudo /bin/systemctl reboot"])

@@ -117,7 +117,8 @@ async def test_bad_waiting_task_delays_no_other_restart_or_alert(cluster):
     await cluster.start_leader()
     await cluster.disconnect("other")
     await cluster.wait(10)
-    assert (["good"], ["node.down"]) == (cluster.nodes_of(web), cluster.alerts)
+    assert ["good"] == cluster.nodes_of(web)
+    assert ["service.exited", "node.down"] == cluster.alerts, "the old leader had not reported it"
 
 
 async def test_skipped_work_is_tried_again(cluster, monkeypatch):

@@ -19,6 +19,7 @@ from swarmd.api.scheduling.vitals import Vitals
 from swarmd.clock import Clock
 from swarmd.security.certificates import BadCertificateError, parse_chain
 from swarmd.store import Store, get_cluster
+from workers.manager import abandoned_rolls
 from workers.manager.condition.warnings import ClusterState, Validity, build_warnings
 from workers.manager.monitoring.lag import Lag
 
@@ -57,6 +58,7 @@ class ConditionApi(ConditionServicer):
             last_backup=times.seconds(backup.taken_at) if backup is not None else None,
             root=root,
             uploads_at_risk=self._uploads_at_risk(),
+            roll=abandoned_rolls.find(view),
             faults=list(self._store.faults.current()),
             pause=next((node_loss.describe_pause(pause, now) for pause in view.pauses.find()), ""),
             lags={names[node_id]: lag.seconds for node_id, lag in lags.items() if node_id in names},

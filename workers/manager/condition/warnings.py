@@ -13,6 +13,7 @@ from swarmd.api.protos.artifacts_pb2 import UploadStatus
 from swarmd.api.protos.condition_pb2 import Warning as WarningMessage
 from swarmd.api.releases import upload_copies
 from swarmd.store.faults import Fault
+from workers.manager.abandoned_rolls import UnfinishedRoll
 
 LAG_SECONDS: Final = 5.0
 """The replication lag that triggers a warning. A few milliseconds is normal."""
@@ -48,14 +49,23 @@ class ClusterState:
     """The description of the rescheduling pause, if there is one."""
     faults: Sequence[Fault] = ()
     uploads_at_risk: Sequence[UploadStatus] = ()
+    roll: UnfinishedRoll | None = None
 
 
 def build_warnings(state: ClusterState, now: float) -> Sequence[WarningMessage]:
     """Return the current warnings, most urgent first."""
-    return [
+    warnings = [
         WarningMessage(sentence=message, command=command)
         for message, command in _iter_warnings(state, now)
     ]
+    if state.roll and state.roll.abandoned_at <= now:
+        roll = WarningMessage(
+            sentence=f"{state.roll.description}; to finish it, repeat its command",
+            command="swarmctl node roll",
+            is_problem=state.roll.holds_node,
+        )
+        warnings.insert(0, roll)
+    return warnings
 
 
 def _iter_warnings(state: ClusterState, now: float) -> Iterator[tuple[str, str]]:

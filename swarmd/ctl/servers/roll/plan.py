@@ -16,7 +16,7 @@ from swarmd.ctl.output.table import printable
 from swarmd.ctl.servers.logins import NodeHost
 from swarmd.ctl.servers.roll import draining, health
 from swarmd.ctl.servers.roll.job import Job
-from swarmd.ctl.servers.roll.position import Position
+from swarmd.rpc.rolls import Position
 
 _WIDTH: Final = 80
 

@@ -1,8 +1,9 @@
 """A roll's position and lock, stored as a SwarmKit resource, which every release can keep.
 
-The lock needs no clock and no periodic writes. A client that finds it held marks it as challenged,
-and takes it over unless the holder clears that mark in time. A holder saves before each step, so
-one that was only disconnected stops before its next step.
+The lock needs no clock. A client that finds it held marks it as challenged, and takes it over
+unless the holder clears that mark in time. A holder saves before each step, so one that was only
+disconnected stops before its next step. It also saves periodically, so that the leader can report
+an abandoned roll.
 """
 
 import asyncio
@@ -11,8 +12,7 @@ import json
 import os
 import socket
 import time
-from dataclasses import asdict, dataclass, field
-from enum import StrEnum
+from dataclasses import asdict, dataclass
 from typing import Final, Self
 
 import click
@@ -23,45 +23,15 @@ from swarmd.api import times
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.servers.waiting import POLL_SECONDS, describe_outage
 from swarmd.errors import FailedPreconditionError, SwarmError, UnavailableError
+from swarmd.rpc import rolls
+from swarmd.rpc.rolls import Position
 
-RESUME_SECONDS: Final = 24 * 3600.0
-"""After this time, the finished nodes are outdated, as when the next monthly roll starts."""
 CHALLENGE_SECONDS: Final = 15.0
-_NAME: Final = "swarmd.roll"
-_FORMAT: Final = "swarmd.roll/1"
 _CONFLICTS: Final = (StatusCode.ALREADY_EXISTS, StatusCode.INVALID_ARGUMENT, StatusCode.NOT_FOUND)
 
 
 class LockLostError(SwarmError):
     """Another client has taken over the roll."""
-
-
-class Step(StrEnum):
-    """The next step on the current node."""
-
-    UPDATE = "update"
-    RESTART = "restart"
-    RECOVER = "recover"
-
-
-@dataclass(slots=True)
-class Position:
-    """The stored state of a roll. Nodes and services are named by their IDs."""
-
-    digest: str
-    id: str = field(default_factory=lambda: os.urandom(8).hex())
-    running: dict[str, int] = field(default_factory=dict)
-    """The working replicas of each service before the current node's turn."""
-    degraded: list[str] = field(default_factory=list)
-    """The nodes that had a problem before the roll."""
-    finished: list[str] = field(default_factory=list)
-    moved: list[str] = field(default_factory=list)
-    """The services to rebalance."""
-    node_id: str = ""
-    step: str = Step.UPDATE
-    boot_id: str = ""
-    holder: str = ""
-    is_challenged: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,18 +43,20 @@ class Stored:
 
     @classmethod
     async def read(cls, control: Control) -> Self | None:
-        request = api.ListResourcesRequest(filters=api.ListResourcesRequest.Filters(kind=_NAME))
+        request = api.ListResourcesRequest(
+            filters=api.ListResourcesRequest.Filters(kind=rolls.NAME)
+        )
         for resource in (await control.api.ListResources(request)).resources:
-            if resource.payload.type_url != _FORMAT:
+            if (position := Position.parse(resource)) is None:
                 raise FailedPreconditionError(
                     "a newer version of swarmctl has started a roll: finish it with that version"
                 )
-            return cls(resource, Position(**json.loads(resource.payload.value)))
+            return cls(resource, position)
         return None
 
     def resumes(self, digest: str, now: float) -> bool:
         age = now - times.seconds(self.resource.meta.updated_at)
-        return self.position.digest == digest and age < RESUME_SECONDS
+        return self.position.digest == digest and age < rolls.RESUME_SECONDS
 
 
 async def require_unlocked(control: Control, stored: Stored, seconds: float) -> None:
@@ -113,6 +85,7 @@ class Lock:
         self._previous = previous.position if previous else None
         self._holder = f"process {os.getpid()} on {socket.gethostname()}, {os.urandom(3).hex()}"
         self._is_acquired = False
+        self._saved_at = 0.0
         self._writing = asyncio.Lock()
 
     async def save(self, *, release: bool = False) -> None:
@@ -122,14 +95,15 @@ class Lock:
             self.position.is_challenged = False
             if not await _write(self._control, await self._read(), self.position):
                 raise UnavailableError("another client is changing the roll's position")
-            self._is_acquired = True
+            self._is_acquired, self._saved_at = True, time.monotonic()
 
     async def defend(self) -> None:
-        """Answer challenges until the lock is lost."""
+        """Answer challenges, and show that this client is alive, until the lock is lost."""
         while True:
             await asyncio.sleep(POLL_SECONDS)
             try:
-                if (stored := await self._read()) and stored.position.is_challenged:
+                is_due = time.monotonic() >= self._saved_at + rolls.REFRESH_SECONDS
+                if (stored := await self._read()) and (is_due or stored.position.is_challenged):
                     await self.save()
             except (aio.AioRpcError, UnavailableError) as error:
                 describe_outage(error)
@@ -152,25 +126,26 @@ class Lock:
 
 async def _write(control: Control, stored: Stored | None, position: Position) -> bool:
     """Replace this version of the position. Return False if another client was faster."""
-    annotations = api.Annotations(name=_NAME)
+    annotations = api.Annotations(name=rolls.NAME, labels={rolls.REFRESH_LABEL: "true"})
     payload = api.Resource().payload
-    payload.type_url, payload.value = _FORMAT, json.dumps(asdict(position)).encode()
+    payload.type_url, payload.value = rolls.FORMAT, json.dumps(asdict(position)).encode()
     try:
         if stored:
             await control.api.UpdateResource(
                 api.UpdateResourceRequest(
                     resource_id=stored.resource.id,
                     resource_version=stored.resource.meta.version,
+                    annotations=annotations,
                     payload=payload,
                 )
             )
         else:
             with contextlib.suppress(aio.AioRpcError):  # it exists, or the next call fails too
                 await control.api.CreateExtension(
-                    api.CreateExtensionRequest(annotations=annotations)
+                    api.CreateExtensionRequest(annotations=api.Annotations(name=rolls.NAME))
                 )
             await control.api.CreateResource(
-                api.CreateResourceRequest(annotations=annotations, kind=_NAME, payload=payload)
+                api.CreateResourceRequest(annotations=annotations, kind=rolls.NAME, payload=payload)
             )
     except aio.AioRpcError as error:
         if error.code() not in _CONFLICTS:

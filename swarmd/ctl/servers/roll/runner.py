@@ -27,8 +27,6 @@ from swarmd.ctl.servers.roll.position import (
     CHALLENGE_SECONDS,
     Lock,
     LockLostError,
-    Position,
-    Step,
     Stored,
     require_unlocked,
 )
@@ -36,6 +34,7 @@ from swarmd.ctl.servers.roll.turn import Turn
 from swarmd.ctl.servers.waiting import listed, retry, wait_until_clear
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc.errors import from_rpc_error
+from swarmd.rpc.rolls import Position, Step
 
 _CLEANUP_SECONDS: Final = 10.0
 _RESUME: Final = "Run the same command again to resume."

@@ -18,9 +18,10 @@ from swarmd.ctl.servers import packages
 from swarmd.ctl.servers.logins import Logins, NodeHost, address_of
 from swarmd.ctl.servers.roll import checks, draining, health, hosts
 from swarmd.ctl.servers.roll.job import Job
-from swarmd.ctl.servers.roll.position import Lock, Step
+from swarmd.ctl.servers.roll.position import Lock
 from swarmd.ctl.servers.waiting import listed, report, retry, wait_until_clear
 from swarmd.errors import FailedPreconditionError, SwarmError
+from swarmd.rpc.rolls import Step
 
 _STAYS: Final = (
     "A replica that is pinned, or that every other node has rejected, stays in place\n"

@@ -10,7 +10,8 @@ from swarmd.ctl.servers.logins import address_of
 from swarmd.ctl.servers.packages import Package
 from swarmd.ctl.servers.roll import checks, health, plan
 from swarmd.ctl.servers.roll.job import Job
-from swarmd.ctl.servers.roll.position import RESUME_SECONDS, Position, Stored
+from swarmd.ctl.servers.roll.position import Stored
+from swarmd.rpc.rolls import RESUME_SECONDS, Position
 
 
 def worker(name, state="READY", **fields):
