@@ -8,6 +8,7 @@ topic and not on the event. Such an alert has no end time: it expires after Aler
 import json
 import re
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final
 
 from swarmd.api.scheduling.node_problems import ProblemKind
@@ -15,15 +16,16 @@ from swarmd.store import ReadTx
 from workers.manager.alerts import detection, notices
 from workers.manager.alerts.notices import Notice
 from workers.manager.alerts.targets import Message
-from workers.manager.alerts.text import sanitize
+from workers.manager.alerts.text import format_time, sanitize
 
 REFRESH_SECONDS: Final = 60.0
 # Longer than the default `group_interval`, or an event could end before it is notified.
 EVENT_SECONDS: Final = 900.0
 _LASTING: Final[dict[str, dict[str, str]]] = {
     detection.HEALTH: {"alertname": "SwarmdServiceFailing", "severity": "critical"},
-    "node": {"alertname": "SwarmdNodeDown", "severity": "critical"},
+    "node": {"alertname": "SwarmdNodeDown"},
     "rescheduling": {"alertname": "SwarmdReschedulingPaused", "severity": "critical"},
+    "roll": {"alertname": "SwarmdRollAbandoned", "severity": "warning"},
 } | {
     f"{detection.PROBLEM}{kind}": {
         "alertname": "SwarmdNodeProblem",
@@ -46,11 +48,20 @@ def active(tx: ReadTx) -> list[Notice]:
 
 def encode(batch: Sequence[Notice], now: float) -> Message:
     """Return the request for `POST /api/v2/alerts`."""
-    return Message(json.dumps([_alert(notice, now) for notice in batch]).encode())
+    ended = [
+        replace(notice, status="resolved", severity=notice.replaced_severity)
+        for notice in batch
+        if notice.replaced_severity
+    ]
+    return Message(json.dumps([_alert(notice, now) for notice in (*ended, *batch)]).encode())
 
 
 def _lasting_labels(topic: str) -> dict[str, str] | None:
-    return _LASTING.get(topic.partition("/")[0])
+    name = topic.partition("/")[0]
+    if name.startswith(detection.DOMAIN):
+        domain = sanitize(name.removeprefix(detection.DOMAIN))
+        return {"alertname": "SwarmdDomainFailed", "severity": "warning", "domain": domain}
+    return _LASTING.get(name)
 
 
 def _alert(notice: Notice, now: float) -> dict[str, object]:
@@ -58,8 +69,8 @@ def _alert(notice: Notice, now: float) -> dict[str, object]:
     labels = _lasting_labels(notice.topic)
     if labels is None:
         name = "".join(map(str.capitalize, re.split(r"\W", notice.event)))
-        labels = {"alertname": f"Swarmd{name}", "severity": "warning", "alert_id": notice.id}
-        period.setdefault("endsAt", notices.format_time(now + EVENT_SECONDS))
+        labels = {"alertname": f"Swarmd{name}", "alert_id": notice.id}
+        period.setdefault("endsAt", format_time(now + EVENT_SECONDS))
     # Alertmanager's templates copy labels into chat messages.
     subject = {
         "cluster_id": notice.cluster_id,
@@ -69,7 +80,9 @@ def _alert(notice: Notice, now: float) -> dict[str, object]:
         "node_id": notice.node_id,
     }
     return {
-        "labels": labels | {name: value for name, value in subject.items() if value},
+        "labels": {"severity": notice.severity}
+        | labels
+        | {name: value for name, value in subject.items() if value},
         "annotations": {"summary": notice.text, "event": notice.event},
         **period,
     }

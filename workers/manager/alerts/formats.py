@@ -39,7 +39,8 @@ class Format:
 
 
 def _json(notice: Notice, _now: float) -> Message:
-    values = {name: value for name, value in asdict(notice).items() if name != "topic"}
+    values = asdict(notice)
+    del values["topic"], values["replaced_severity"]
     environment = {f"SWARMD_ALERT_{name.upper()}": str(value) for name, value in values.items()}
     return Message(json.dumps(values).encode() + b"\n", environment)
 

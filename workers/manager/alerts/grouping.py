@@ -6,7 +6,7 @@ topic's latest state is sent when the interval ends, so the last alert always ma
 
 from swarmd.api import times
 from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
-from workers.manager.alerts.detection import Observation
+from workers.manager.alerts.detection import Observation, default_severity
 
 
 def is_news(topic: AlertTopic | None, observation: Observation) -> bool:
@@ -19,6 +19,8 @@ def is_news(topic: AlertTopic | None, observation: Observation) -> bool:
 def record(topic: AlertTopic, observation: Observation, now: float) -> None:
     """Count the observation if it is news."""
     if is_news(topic, observation):
+        if topic.occurrence and not (topic.latest.severity or topic.latest.resolved):
+            topic.firing_severity = default_severity(topic.latest.event)  # from before 0.7.0
         topic.occurrence = observation.occurrence
         topic.latest.CopyFrom(observation.alert)
         topic.latest.at.CopyFrom(times.timestamp(now))
@@ -27,7 +29,7 @@ def record(topic: AlertTopic, observation: Observation, now: float) -> None:
 
 def is_due(topic: AlertTopic, now: float, interval: float) -> bool:
     """Return whether the topic has an alert to send now."""
-    sent_at = topic.sent_at.get(topic.latest.event)
+    sent_at = topic.sent_at.get(_interval_key(topic.latest))
     # A time in the future means that the clock was set back, which must not silence alerts.
     return bool(topic.unsent) and (sent_at is None or abs(now - sent_at) >= interval)
 
@@ -36,7 +38,18 @@ def take(topic: AlertTopic, now: float) -> Alert:
     """Return the topic's alert and mark it as sent."""
     topic.latest.count = topic.unsent[topic.latest.event]
     topic.unsent.clear()
-    topic.sent_at[topic.latest.event] = now
+    topic.sent_at[_interval_key(topic.latest)] = now
     alert = Alert()
     alert.CopyFrom(topic.latest)
+    if alert.resolved:
+        alert.severity = topic.firing_severity or alert.severity
+    elif topic.firing_severity != alert.severity:
+        alert.replaced_severity = topic.firing_severity
+    topic.firing_severity = "" if alert.resolved else alert.severity
     return alert
+
+
+def _interval_key(alert: Alert) -> str:
+    """Keep a warning from delaying the critical alert with the same event."""
+    is_default = alert.severity in ("", default_severity(alert.event))
+    return alert.event if is_default else f"{alert.event} {alert.severity}"

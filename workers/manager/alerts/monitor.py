@@ -17,14 +17,15 @@ from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.api.protos.proxy_pb2 import Domain
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.replicas import failures, slots
+from swarmd.api.replicas.state import STALL_SECONDS
 from swarmd.api.replicas.summary import Summary
 from swarmd.api.scheduling import node_problems
 from swarmd.clock import Clock
 from swarmd.concurrency import first_of, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.store import Committed, Deleted, Event, ReadTx, Select, Store, Updated, Watcher, WriteTx
-from workers.manager import cluster_settings
+from swarmd.store import Committed, Deleted, Event, Select, Store, Updated, Watcher, WriteTx
+from workers.manager import abandoned_rolls, cluster_settings
 from workers.manager.alerts import delivery, detection, grouping, outages
 from workers.manager.alerts.detection import Observation
 from workers.manager.guard import Guard, SkippedError
@@ -37,6 +38,7 @@ _POLL_SECONDS: Final = 2.0  # only while a service is recovering or an alert is 
 _MIN_PAUSE_SECONDS: Final = 0.2
 _PAUSE_FACTOR: Final = 20  # limits the scans of large services to 5% of the leader's time
 _RETRY_SECONDS: Final = 10.0
+_ROLL_SECONDS: Final = 60.0  # for its client to reach a new leader, or its operator to resume it
 
 
 class AlertMonitor:
@@ -54,6 +56,8 @@ class AlertMonitor:
         self._timers: dict[str, outages.Timers] = {}
         self._rechecks = Deadlines()
         self._awaited_agents = Deadlines()
+        self._awaited_nodes = Deadlines()
+        self._rolls = Deadlines()
 
     async def run(self) -> None:
         """Queue alerts until cancelled."""
@@ -98,17 +102,22 @@ class AlertMonitor:
                 self._observe_node(node)
         for service in tx.services.find():
             self._services_to_check.add(service.id)
-            if times.seconds(service.meta.updated_at) > since:
-                with self._guard:
+            with self._guard:
+                if times.seconds(service.meta.updated_at) > since:
                     self._observe(detection.observe_status(service))
+                if self._reports_exits(service.id):
+                    self._observe(outages.observe_missed_exit(tx, service, since))
         for domain in tx.domains.find():
             with self._guard:
                 self._observe(detection.observe_domain(tx, domain))
         self._observe([detection.observe_rescheduling(tx, self._clock.now())])
+        self._observe_roll()
         self._changed.set()
 
     def _is_relevant(self, event: Any) -> bool:
-        return event.object.service_id not in self._services_to_check or _is_crash(event)
+        task = event.object
+        is_exit = task.status.local_exits or _is_crash(event)
+        return bool(is_exit) or task.service_id not in self._services_to_check
 
     def _handle(self, event: Event) -> None:
         """Observe the event's own object, because the store may already have a later state."""
@@ -119,13 +128,9 @@ class AlertMonitor:
             self._observe([detection.observe_rescheduling(self._store.view(), self._clock.now())])
         elif isinstance(changed, api.Task):
             self._services_to_check.add(changed.service_id)
-            service = self._store.view().services.get(changed.service_id)
-            if (
-                service
-                and _is_crash(event)
-                and self._active_event(service.id) != "service.crash-loop"
-            ):
-                self._observe([outages.observe_exit(changed, service)])
+            self._observe_exits(event)
+        elif isinstance(changed, api.Resource):
+            self._observe_roll()
         elif isinstance(changed, Domain):
             self._observe(detection.observe_domain(self._store.view(), changed))
         elif isinstance(changed, Breaker):
@@ -133,23 +138,54 @@ class AlertMonitor:
         elif isinstance(changed, api.Node):
             self._services_to_check.update(item.id for item in self._store.view().services.find())
             if isinstance(event, Updated):
-                self._observe_node(changed)
+                self._observe_node(changed, event.old)
         else:
             self._services_to_check.add(changed.id)
             if isinstance(event, Updated) and changed.update_status != event.old.update_status:
                 self._observe(detection.observe_status(changed))
 
-    def _observe_node(self, node: api.Node) -> None:
-        self._observe(detection.observe_node(node))
-        if not detection.awaits_agent(node):
-            self._awaited_agents.set(node.id, None)
-        elif node.id not in self._awaited_agents:
-            self._awaited_agents.set(node.id, self._clock.monotonic() + detection.AGENT_SECONDS)
+    def _observe_exits(self, event: Any) -> None:
+        service = self._store.view().services.get(event.object.service_id)
+        if isinstance(event, Updated) and service and self._reports_exits(service.id):
+            self._observe(outages.observe_local_exits(event.object, event.old, service))
+            if _is_crash(event):
+                self._observe([outages.observe_exit(event.object, service)])
 
-    def _check_agents(self) -> None:
-        for node_id in self._awaited_agents.take(self._clock.monotonic()):
-            if (node := self._store.view().nodes.get(node_id)) and detection.awaits_agent(node):
+    def _reports_exits(self, service_id: str) -> bool:
+        return self._active_event(service_id) != "service.crash-loop"
+
+    def _observe_node(self, node: api.Node, old: api.Node | None = None) -> None:
+        tx = self._store.view()
+        since = delivery.enabled_at(tx, self._clock.now())
+        self._observe(detection.observe_node(tx, node))
+        self._observe(detection.observe_outages(tx, node, since, old))
+        # These times count from this leader's own start, because none may have run before it.
+        for deadlines, is_awaited, seconds in (
+            (self._awaited_agents, detection.awaits_agent(node), detection.AGENT_SECONDS),
+            (self._awaited_nodes, detection.is_down_as_planned(node), STALL_SECONDS),
+        ):
+            if not is_awaited:
+                deadlines.set(node.id, None)
+            elif node.id not in deadlines:
+                deadlines.set(node.id, self._clock.monotonic() + seconds)
+
+    def _observe_roll(self) -> None:
+        roll = abandoned_rolls.find(self._store.view())
+        seconds = roll.abandoned_at - self._clock.now() if roll else 0.0
+        if roll is None or seconds > 0:
+            self._observe([detection.observe_roll(None)])
+        self._rolls.set("", self._clock.monotonic() + max(seconds, _ROLL_SECONDS) if roll else None)
+
+    def _check_deadlines(self) -> None:
+        tx, now = self._store.view(), self._clock.monotonic()
+        for node in map(tx.nodes.get, self._awaited_agents.take(now)):
+            if node and detection.awaits_agent(node):
                 self._observe([detection.missing_agent(node)])
+        for node in map(tx.nodes.get, self._awaited_nodes.take(now)):
+            if node and detection.is_down_as_planned(node):
+                self._observe([detection.missing_node(node)])
+        if self._rolls.take(now) and (roll := abandoned_rolls.find(tx)):
+            self._observe([detection.observe_roll(roll)])
 
     def _active_event(self, service_id: str) -> str:
         topic = self._store.view().alerts.get(f"{detection.HEALTH}/{service_id}")
@@ -165,7 +201,7 @@ class AlertMonitor:
         while True:
             self._changed.clear()
             started = self._clock.monotonic()
-            self._check_agents()
+            self._check_deadlines()
             await self._check_services()
             pause = max(_MIN_PAUSE_SECONDS, _PAUSE_FACTOR * (self._clock.monotonic() - started))
             if error := await self._write():
@@ -174,9 +210,8 @@ class AlertMonitor:
                 await self._clock.sleep(_RETRY_SECONDS)
                 self._scan()
             await self._clock.sleep(min(pause, _RETRY_SECONDS))
-            first = min(
-                filter(None, (self._rechecks.first, self._awaited_agents.first)), default=None
-            )
+            timers = (self._rechecks, self._awaited_agents, self._awaited_nodes, self._rolls)
+            first = min(filter(None, (deadlines.first for deadlines in timers)), default=None)
             seconds = None if first is None else max(0.0, first - self._clock.monotonic())
             if any(topic.unsent for topic in self._store.view().alerts.find()):
                 seconds = _POLL_SECONDS
@@ -217,8 +252,8 @@ class AlertMonitor:
         news = dict(self._news)
         self._news.update({topic_id: [] for topic_id in news})
         for topic in tx.alerts.find():
-            if _is_orphaned(tx, topic):
-                news.setdefault(topic.id, []).extend(detection.observe_removal(topic))
+            if detection.is_orphaned(tx, topic):
+                news.setdefault(topic.id, []).extend(detection.observe_removal(tx, topic))
             elif grouping.is_due(topic, now, interval):
                 news.setdefault(topic.id, [])
         results = await self._guard.batch(
@@ -251,7 +286,7 @@ def _update_topic(
                 tx.deliveries.create(
                     AlertDelivery(id=delivery_id, target=target, alert=alert, topic=topic_id)
                 )
-    if _is_orphaned(tx, topic):
+    if detection.is_orphaned(tx, topic):
         _delete_topic(tx, topic_id)
     elif topic.occurrence and topic != old:
         (tx.alerts.create if old is None else tx.alerts.update)(topic)
@@ -260,11 +295,6 @@ def _update_topic(
 def _delete_topic(tx: WriteTx, topic_id: str) -> None:
     if tx.alerts.get(topic_id) is not None:
         tx.alerts.delete(topic_id)
-
-
-def _is_orphaned(tx: ReadTx, topic: AlertTopic) -> bool:
-    object_id = topic.id.partition("/")[2]
-    return bool(object_id) and (tx.services.get(object_id) or tx.nodes.get(object_id)) is None
 
 
 def _is_crash(event: Any) -> bool:
@@ -278,6 +308,7 @@ def _changes_node_state(event: Any) -> bool:
         isinstance(event, Deleted)
         or event.object.status != event.old.status
         or event.object.spec != event.old.spec
+        or event.object.description.outages != event.old.description.outages
         or node_problems.of(event.object).keys() != node_problems.of(event.old).keys()
     )
 
@@ -288,4 +319,5 @@ _SELECTS: Final[Sequence[Select[Any]]] = (
     Select(Breaker),
     Select(Pause),
     Select(Domain),
+    Select(api.Resource),
 )

@@ -5,17 +5,19 @@ from dataclasses import dataclass
 from swarmd.api import times
 from swarmd.api.protos.alerts_pb2 import Alert
 from swarmd.store import ReadTx, get_cluster
-from workers.manager.alerts.text import sanitize, single_line
+from workers.manager.alerts.detection import default_severity
+from workers.manager.alerts.text import format_time, sanitize, single_line
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Notice:
-    """An alert whose text can leave the cluster. All fields but `topic` are a released format."""
+    """An alert whose text can leave the cluster. Those before `topic` are released fields."""
 
     version: int = 1
     id: str
     event: str
     status: str
+    severity: str
     time: str
     text: str
     count: int
@@ -26,6 +28,7 @@ class Notice:
     node_id: str
     topic: str
     """The ID of the topic. It is empty for a test, and for an alert that 0.3.0 queued."""
+    replaced_severity: str = ""
 
     @property
     def is_resolved(self) -> bool:
@@ -40,6 +43,7 @@ def of(tx: ReadTx, alert: Alert, topic: str = "") -> Notice:
         id=single_line(alert.id),
         event=single_line(alert.event),
         status="resolved" if alert.resolved else "firing",
+        severity=single_line(alert.severity) or _older_severity(alert),
         time=format_time(alert.at.seconds if times.is_valid(alert.at) else 0),
         text=single_line(sanitize(alert.message) + repeats),
         count=alert.count,
@@ -49,9 +53,11 @@ def of(tx: ReadTx, alert: Alert, topic: str = "") -> Notice:
         node=single_line(alert.node_name),
         node_id=single_line(alert.node_id),
         topic=topic,
+        replaced_severity=single_line(alert.replaced_severity),
     )
 
 
-def format_time(seconds: float) -> str:
-    """Return a Unix time in the form of RFC 3339."""
-    return times.timestamp(int(seconds)).ToJsonString()
+def _older_severity(alert: Alert) -> str:
+    """Return the severity of an alert that a version before 0.7.0 has stored."""
+    ends_outage = alert.event in ("node.recovered", "node.removed")
+    return default_severity("node.down" if ends_outage else alert.event)

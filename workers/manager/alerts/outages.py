@@ -6,10 +6,13 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from swarmd import api
-from swarmd.api import services, tasks
-from swarmd.api.replicas import failures
-from swarmd.api.replicas.state import PROBLEMS, WORKING, Cause, Replica, State
+from swarmd.api import services, tasks, times
+from swarmd.api.conditions import TaskCondition
+from swarmd.api.replicas import failures, slots
+from swarmd.api.replicas.state import PROBLEMS, STALL_SECONDS, WORKING, Cause, Replica, State
 from swarmd.api.replicas.summary import Summary
+from swarmd.store import ReadTx, by
+from workers.manager import local_exits
 from workers.manager.alerts.detection import (
     HEALTH,
     RESOLVED,
@@ -18,10 +21,9 @@ from workers.manager.alerts.detection import (
     job_failure,
     observation,
 )
+from workers.manager.alerts.text import format_time
 
 PROBLEM_SECONDS: Final = 60.0
-DOWN_SECONDS: Final = 300.0
-"""The delay for what may be planned, such as a slow start, a migration, a drain or a reboot."""
 _NEEDS_NODE: Final = frozenset({State.PENDING, State.UNREACHABLE, State.OVERDUE})
 
 
@@ -29,6 +31,38 @@ def observe_exit(task: api.Task, service: api.Service) -> Observation:
     """Return the warning for a task that has crashed."""
     message = f"task {tasks.name(task)}{failures.describe(task.status.err)}"
     return observation(f"exit/{service.id}", task.id, about(service), "service.exited", message)
+
+
+def observe_local_exits(
+    new: api.Task, old: api.Task, service: api.Service
+) -> Iterator[Observation]:
+    """Yield a warning for each crash after which the node has restarted the task itself."""
+    for ended in local_exits.find_new(new, old):
+        if failures.has_crashed(local_exits.as_task(new, ended)):
+            message = (
+                f"at {format_time(ended.at)}, while no manager was reachable, task"
+                f" {tasks.name(new)}{failures.describe(ended.err)}"
+            )
+            topic, occurrence = f"exit/{service.id}", f"{new.id} {ended.at}"
+            yield observation(topic, occurrence, about(service), "service.exited", message)
+
+
+def observe_missed_exit(tx: ReadTx, service: api.Service, since: float) -> Iterator[Observation]:
+    """Yield the last crash, if a leader has stored it but ended before it could report it."""
+    topics = filter(None, (tx.alerts.get(f"{name}/{service.id}") for name in ("exit", HEALTH)))
+    since = max([since, *(times.seconds(topic.latest.at) for topic in topics)])
+    crashed = [
+        task
+        for task in tx.tasks.find(by.service(service.id))
+        if failures.has_failed(task) and tasks.since(task) > since and _was_restarted(task)
+    ]
+    if crashed:
+        yield observe_exit(max(crashed, key=tasks.since), service)
+
+
+def _was_restarted(task: api.Task) -> bool:
+    is_own = not (tasks.belongs_to_job(task) or TaskCondition.STOPPED_EXTERNALLY.holds(task.status))
+    return is_own and task.status.state == api.TaskState.FAILED and slots.may_restart(task)
 
 
 @dataclass(slots=True)
@@ -48,6 +82,8 @@ def _delays(summary: Summary) -> Iterator[tuple[object, float]]:
     is_job = services.is_job(summary.service)
     states: dict[object, State] = {}
     for item in summary.not_working:
+        if item.cause is Cause.NOT_LISTENING:  # Its node has already waited.
+            yield item.slot.key, 0.0
         # `observe_job` reports the failures of jobs.
         if not (is_job and (item.state is State.FAILED or item.cause is Cause.CRASH_LOOP)):
             # The runs of a worker that recycles can be too short to be seen.
@@ -57,7 +93,7 @@ def _delays(summary: Summary) -> Iterator[tuple[object, float]]:
     ):
         states[None] = summary.state
     for key, state in states.items():
-        yield key, DOWN_SECONDS
+        yield key, STALL_SECONDS
         is_planned = state is State.WAITING or (state in _NEEDS_NODE and summary.is_in_maintenance)
         if state in PROBLEMS and not is_planned:
             yield key, PROBLEM_SECONDS

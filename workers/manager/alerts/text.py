@@ -4,7 +4,7 @@ import re
 from typing import Final
 
 from swarmd import masking
-from swarmd.api import conditions
+from swarmd.api import conditions, times
 
 _MAX_CHARS: Final = 4096
 _BRACKETS: Final = str.maketrans("<>", "\u2039\u203a")
@@ -20,3 +20,8 @@ def sanitize(message: str) -> str:
 def single_line(text: str) -> str:
     """Return text that fits in an environment variable, whichever release stored it."""
     return "".join(char if char.isprintable() else " " for char in text[:_MAX_CHARS])
+
+
+def format_time(seconds: float) -> str:
+    """Return a Unix time in the form of RFC 3339."""
+    return times.timestamp(int(seconds)).ToJsonString()
