@@ -1,6 +1,7 @@
 """Decode text from files and terminals."""
 
 import codecs
+import re
 from typing import BinaryIO, Final
 
 from swarmd.errors import InvalidArgumentError
@@ -12,6 +13,7 @@ _BOMS: Final = {
     codecs.BOM_UTF16_LE: "utf-16",
     codecs.BOM_UTF16_BE: "utf-16",
 }
+_TERMINAL_CODE: Final = r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|\([0-B])"
 
 
 class NotTextError(ValueError):
@@ -56,3 +58,8 @@ def first_line(file: BinaryIO) -> str:
 def bare(text: str) -> str:
     """Strip whitespace and byte order marks from a key or token."""
     return text.strip().strip("\ufeff").strip()
+
+
+def strip_colors(text: str) -> str:
+    """Remove the terminal codes for colors, cursor movement and links from a program's output."""
+    return re.sub(_TERMINAL_CODE, "", text) if "\x1b" in text else text

@@ -1,10 +1,14 @@
-"""Summarize this node's tasks from supervisord's process list."""
+"""Read this node's tasks from supervisord's process list."""
 
-from collections.abc import Collection, Iterable, Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final, Self
 
+from swarmd.cli import supervisord as sv
+from swarmd.ctl.json_messages import Program
+from swarmd.state.state_dir import StateDir
 from swarmd.supervision.exits import describe_exit
 from swarmd.system import oom_kills
 
@@ -71,51 +75,57 @@ class LocalTask:
         return bool(self.exit_code)
 
 
-def summarize_services(
-    tasks: Iterable[LocalTask],
-    usage: Mapping[int, tuple[float, int]],
-    replicas: Mapping[str, int],
-    impaired: Collection[str] = (),
-) -> list[dict[str, Any]]:
-    """Return each service's local replica counts, resource usage and last failure.
+def read(state_dir: StateDir) -> list[LocalTask]:
+    """Return the programs of the node's supervisords."""
+    tasks = []
+    for supervisord in sv.supervisords(state_dir):
+        listed = list(map(LocalTask.from_process_info, supervisord.tasks()))
+        details = supervisord.task_details()
+        tasks += [task.with_details(details.get(task.id, {})) for task in listed]
+    return tasks
 
-    `replicas` has the agent's counts, which include the tasks that supervisord has no process for.
-    `impaired` has the IDs of the unhealthy and terminating tasks.
-    """
-    services: dict[str, list[LocalTask]] = {name: [] for name in replicas}
+
+def by_service(tasks: Iterable[LocalTask]) -> defaultdict[str, list[LocalTask]]:
+    services = defaultdict(list)
     for task in tasks:
-        services.setdefault(task.service, []).append(task)
-    return [
-        _summarize(name, members, usage, replicas.get(name, 0), impaired)
-        for name, members in sorted(services.items())
-    ]
+        if task.id:
+            services[task.service].append(task)
+    return services
 
 
-def _summarize(
-    name: str,
-    tasks: list[LocalTask],
-    usage: Mapping[int, tuple[float, int]],
-    replicas: int,
-    impaired: Collection[str],
-) -> dict[str, Any]:
-    newest = {
-        task.slot: task
-        for task in sorted(tasks, key=lambda task: (not task.ended, task.started_at))
-    }
-    replaced = [task for task in tasks if task.state == _EXITED and task is not newest[task.slot]]
-    samples = [usage[task.pid] for task in tasks if task.pid in usage]
-    failed = max((task for task in tasks if task.failed), key=lambda t: t.ended_at, default=None)
-    return {
+def to_programs(tasks: Iterable[LocalTask]) -> list[Program]:
+    """Describe the services of a node whose agent cannot, so that nothing restarts them."""
+    return [_to_program(name, own) for name, own in by_service(tasks).items()]
+
+
+def _to_program(name: str, tasks: list[LocalTask]) -> Program:
+    ordered = sorted(tasks, key=lambda task: (not task.ended, task.started_at))
+    newest = {task.slot: task for task in ordered}
+    # A replica that was stopped on request has been removed, or has moved to another node.
+    replicas = [task for task in newest.values() if task.state == _EXITED or not task.ended]
+    running = [task for task in replicas if task.state == "RUNNING"]
+    state = "running" if running else "exited" if replicas else "stopped"
+    if any(task.failed for task in replicas):
+        state = "failed"
+    elif any(not task.ended and task not in running for task in replicas):
+        state = "starting"
+    fields = {
+        "service_id": name,
         "name": name,
-        "running": len(
-            {task.slot for task in tasks if task.state == "RUNNING" and task.id not in impaired}
-        ),
-        "wanted": max(replicas, len({task.slot for task in tasks if not task.ended})),
-        "restarts": len(replaced),
-        "oom_kills": sum(task.oom_kills for task in tasks),
-        "cpu_percent": round(sum(cpu for cpu, _ in samples), 1) if samples else None,
-        "memory_bytes": sum(memory for _, memory in samples) if samples else None,
-        "last_failure": failed
-        and {"task": failed.id, "exit_code": failed.exit_code, "at": failed.ended_at}
-        | ({"cause": failed.cause} if failed.cause else {}),
+        "state": state,
+        "has_problem": state == "failed",
+        "running": len(running),
+        "desired": len(replicas),
+        "restarts": sum(task.state == _EXITED and task not in replicas for task in tasks),
     }
+    if last := max((task for task in tasks if task.failed), key=lambda t: t.ended_at, default=None):
+        error = ": ".join(filter(None, (f"exit {last.exit_code}", last.cause)))
+        failure = {
+            "task_id": last.id,
+            "at": last.ended_at,
+            "exit_code": last.exit_code,
+            "err": error,
+        }
+        fields |= {"last_failure": failure, "reason": error if state == "failed" else ""}
+    up_since = max((task.started_at for task in running), default=0.0)
+    return Program({"state": fields, "up_since": up_since, "has_crashed": state == "failed"})

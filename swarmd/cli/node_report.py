@@ -50,6 +50,12 @@ class NodeReport:
         return self.fact("agent", "refused")
 
     @property
+    def has_agent(self) -> bool:
+        """Whether the agent is running and has reported that it is ready."""
+        processes = self.facts.get("processes", ()) if self.alive else ()
+        return any(item["name"] == "agent" and item["state"] == "RUNNING" for item in processes)
+
+    @property
     def lacks_quorum(self) -> bool:
         return self.fact("etcd", "quorum").startswith("none")
 

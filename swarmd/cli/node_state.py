@@ -3,7 +3,7 @@
 import contextlib
 import socket
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from swarmd.cli.node_report import NodeReport, describe_stale_node
 from swarmd.errors import ExitStatus
@@ -16,23 +16,38 @@ _NO_QUORUM: Final = "no quorum: more than half of the managers must be running a
 _DISK_SECONDS: Final = 5.0
 _KILLED: Final = "it was killed, or its host went down; `swarmd start` recovers it and its tasks"
 _STALL_SECONDS: Final = 5.0
-_TAIL_BYTES: Final = 4096
 
 
-def check(report: NodeReport, state_dir: StateDir) -> tuple[str, str]:
-    """Return the node's state, and the reason if it is not ready."""
+class NodeState(NamedTuple):
+    """A node's state, and the reason if it is not ready."""
+
+    state: str
+    reason: str = ""
+    is_stalled: bool = False
+    """Whether a supervisord does not respond."""
+    is_blind: bool = False
+    """Whether the node is running, but would not notice the end of a program."""
+
+
+def check(report: NodeReport, state_dir: StateDir, *, is_thorough: bool = True) -> NodeState:
+    """Return the node's state. Unless `is_thorough`, only faults that limit its view count."""
     if stall := stall_error(state_dir):
-        return "degraded", stall
-    state, reason = _state(report, state_dir)
-    if state == "ready" and report.refused:
-        return "degraded", report.refused
-    if state == "ready" and report.lacks_quorum:
-        away = report.fact("etcd", "away")
-        return "degraded", _NO_QUORUM + (f" ({away} cannot be reached)" if away else "")
-    manager_error = report.fact("agent", "manager_error")
-    if manager_error and report.facts.get("role") == "worker" and state in ("ready", "starting"):
-        return "degraded" if state == "ready" else state, manager_error
-    return state, reason
+        return NodeState("degraded", stall, is_stalled=True, is_blind=True)
+    if not report.alive:
+        return NodeState("stopped", describe_stale_node(state_dir) or _stop_reason(report.facts))
+    manager_error = ""
+    if report.facts.get("role") == "worker":
+        manager_error = report.fact("agent", "manager_error")
+    if not report.ready:
+        state, reason = report.facts.get("phase", "degraded"), report.facts.get("reason", "")
+        if state == "starting" and manager_error:
+            reason = manager_error
+        return NodeState(state, reason, is_blind=not report.has_agent)
+    if problem := _check_supervisord(report, state_dir):
+        return NodeState("degraded", problem, is_blind=True)
+    problem = _check_host(report, state_dir) if is_thorough else ""
+    problem = problem or report.refused or _check_quorum(report) or manager_error
+    return NodeState("degraded", problem) if problem else NodeState("ready")
 
 
 def has_supervisord(state_dir: StateDir) -> bool:
@@ -45,19 +60,20 @@ def exit_status(state: str) -> ExitStatus:
     return known.get(state, ExitStatus.DEGRADED)
 
 
-def _state(report: NodeReport, state_dir: StateDir) -> tuple[str, str]:
-    if not report.alive:
-        return "stopped", describe_stale_node(state_dir) or _stop_reason(report.facts)
-    if report.ready:
-        problem = (
-            _check_supervisord(report, state_dir)
-            or "; ".join(report.errors)
-            or _check_control_socket(report)
-            or _check_descriptors(report)
-            or _check_disk(state_dir)
-        )
-        return ("degraded", problem) if problem else ("ready", "")
-    return report.facts.get("phase", "degraded"), report.facts.get("reason", "")
+def _check_host(report: NodeReport, state_dir: StateDir) -> str:
+    return (
+        "; ".join(report.errors)
+        or _check_control_socket(report)
+        or _check_descriptors(report)
+        or _check_disk(state_dir)
+    )
+
+
+def _check_quorum(report: NodeReport) -> str:
+    if not report.lacks_quorum:
+        return ""
+    away = report.fact("etcd", "away")
+    return f"{_NO_QUORUM} ({away} cannot be reached)" if away else _NO_QUORUM
 
 
 def _stop_reason(facts: dict[str, Any]) -> str:
@@ -122,18 +138,4 @@ def stall_error(state_dir: StateDir) -> str:
                     f"the supervisord at {path} did not respond in {_STALL_SECONDS:g} s:"
                     " it may be suspended or out of file descriptors"
                 )
-    return ""
-
-
-def last_line(directory: Path) -> str:
-    """Return a task's last line of stderr, or else stdout, with control characters replaced."""
-    for name in ("stderr.log", "stdout.log"):
-        try:
-            with (directory / name).open("rb") as file:
-                file.seek(max(0, file.seek(0, 2) - _TAIL_BYTES))
-                tail = file.read().decode(errors="replace")
-        except OSError:
-            continue
-        if lines := [line.strip() for line in tail.splitlines() if line.strip()]:
-            return "".join(char if char.isprintable() else "·" for char in lines[-1])
     return ""

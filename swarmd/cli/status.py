@@ -1,7 +1,6 @@
 """`swarmd status`: the state of this node and of the programs, with or without a manager."""
 
 import contextlib
-import json
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -12,14 +11,16 @@ from swarmd import __version__
 from swarmd.cli import node_state
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION, local_socket_of, remote_hosts
+from swarmd.cli.node_state import NodeState
 from swarmd.command_line.click_extensions import SwarmCommand
-from swarmd.ctl.daily.status import Answer, Screen, ask, status_options
+from swarmd.ctl.daily.status import Answer, Screen, ask, needing_manager, status_options
 from swarmd.ctl.json_client import Manager, connect, reporting_errors
 from swarmd.ctl.settings import current_settings
 from swarmd.errors import SwarmError, UnavailableError, UnimplementedError
 from swarmd.state.state_dir import StateDir
 
 _MANAGER_SECONDS: Final = 5.0
+_DETAILS_SECONDS: Final = 15.0  # The manager also waits for the nodes of named programs.
 _WARNING_FACTS: Final = (
     ("agent", "ports", "ports not open on this node: "),
     ("agent", "exposed", ""),
@@ -50,37 +51,27 @@ def status(
     The exit status is 0 if swarmd is ready, 3 if it is stopped and 4 otherwise.
 
     NAME is a stack, a service or a replica. With a name or --check, the exit status is 4 if a
-    program has a problem, and 3 if a named one is stopped.
+    program has a problem or its state is unknown, and 3 if a named one is stopped.
     """
     if names and is_full:
         ctx.fail("--all applies to the node: omit it or the name.")
     screen, directory = Screen(**flags), StateDir(state_dir)
-    with reporting_errors():
+    with reporting_errors(), needing_manager(names):
         while names:
             screen.show(answer := _ask_about(ctx, names, directory))
-            screen.finish(answer.exit_status)
+            screen.finish(answer.exit_status(check=check))
         while True:
             state, answer = _show_all(ctx, screen, directory, is_full=is_full)
-            screen.finish(node_state.exit_status(state) or (answer.exit_status if check else 0))
+            programs_status = answer.exit_status(check=True) if check else 0
+            screen.finish(node_state.exit_status(state) or programs_status)
 
 
 def _ask_about(ctx: click.Context, names: Sequence[str], state_dir: StateDir) -> Answer:
-    try:
+    if (report := _own_report(ctx, state_dir)) is None:
         with connect(current_settings(ctx)) as manager:
-            answer = ask(manager, names)
-    except (UnavailableError, UnimplementedError) as error:
-        if report := _own_report(ctx, state_dir):
-            from swarmd.cli.program_states import select  # noqa: PLC0415 - loads protobuf
-
-            local = _local_answer(report, state_dir)
-            if response := select(local.programs, names):
-                answer = Answer(response)
-                answer.warnings.append(f"this is only what this server knows: {error}")
-                return answer
-        raise
-    if (report := _own_report(ctx, state_dir)) and report.is_unsupervised:
-        answer.problems.insert(0, f"swarmd is {report.summary}")
-    return answer
+            return ask(manager, names)
+    node = node_state.check(report, state_dir, is_thorough=False)
+    return _ask(report, state_dir, node, names)
 
 
 def _own_report(ctx: click.Context, state_dir: StateDir) -> NodeReport | None:
@@ -105,61 +96,62 @@ def _show_all(
                 screen.show(answer := ask(manager, ()))
                 return "ready", answer
         raise
-    state, reason = node_state.check(report, state_dir)
-    answer = _ask_all(report, state_dir, is_ready=state == "ready")
-    if state != "ready":
-        advice = reason or "run `swarmd start`" * (state == "stopped")
-        answer.problems.insert(0, ": ".join(filter(None, (f"swarmd is {state}", advice))))
+    node = node_state.check(report, state_dir)
+    has_facts = screen.is_json or is_full
+    answer = _ask(report, state_dir, node, has_facts=has_facts)
     # The node and the leader both report an error of the proxy, each with its own prefix.
     causes = {text.partition(": ")[2] for text in answer.warnings}
     answer.warnings[:0] = (
         text
         for text in _warnings(ctx, report)
-        if text not in reason and (text.partition(": ")[2] or text) not in causes
+        if text not in node.reason and (text.partition(": ")[2] or text) not in causes
     )
-    if not (screen.is_json or is_full):
+    if not has_facts:
         screen.show(answer)
-        return state, answer
+        return node.state, answer
     from swarmd.cli import status_facts, status_page  # noqa: PLC0415 - loads gRPC
 
-    facts = status_facts.gather(report, state_dir, state, reason)
+    facts = status_facts.gather(report, state_dir, node, answer)
     screen.show(answer, facts)
     if not screen.is_json:
         status_page.show(facts)
-    return state, answer
+    return node.state, answer
 
 
-def _ask_all(report: NodeReport, state_dir: StateDir, *, is_ready: bool) -> Answer:
-    problems = []
+def _ask(
+    report: NodeReport,
+    state_dir: StateDir,
+    node: NodeState,
+    names: Sequence[str] = (),
+    *,
+    has_facts: bool = False,
+) -> Answer:
+    """Return the answer of this node's manager, or else what the node itself can see."""
+    answer, problem = None, ""
+    if node.state != "ready":
+        advice = node.reason or ("run `swarmd start`" if node.state == "stopped" else "")
+        problem = ": ".join(filter(None, (f"swarmd is {node.state}", advice)))
     has_manager = report.alive and report.facts.get("role") == "manager"
     if has_manager and not (report.lacks_quorum or report.is_unsupervised):
+        seconds = _DETAILS_SECONDS if names else _MANAGER_SECONDS
+        node_id = report.facts.get("node_id", "") if has_facts else ""
         path = report.facts.get("control_api", "")
         try:
-            with contextlib.closing(Manager(path, _MANAGER_SECONDS)) as manager:
-                return ask(manager, ())
+            with contextlib.closing(Manager(path, seconds)) as manager:
+                answer = ask(manager, names, node_id)
+                answer.is_outdated |= node.is_blind
+        except UnimplementedError:
+            pass  # It is older than 0.6.0.
         except SwarmError as error:
-            if is_ready and not isinstance(error, UnimplementedError):
-                problems.append(f"swarmd has a problem: {error}")
-    answer = _local_answer(report, state_dir)
-    answer.problems += problems
-    answer.is_local = True
-    return answer
+            if names and not isinstance(error, UnavailableError):
+                raise
+            problem = problem or f"swarmd has a problem: {error}"
+    if answer is None:
+        from swarmd.cli import local_view  # noqa: PLC0415 - not needed with a manager
 
-
-def _local_answer(report: NodeReport, state_dir: StateDir) -> Answer:
-    """Return the agent's view, or supervisord's if the agent is stopped or older than 0.6.0."""
-    if not (report.alive and (text := report.fact("agent", "programs"))):
-        if not node_state.has_supervisord(state_dir):
-            return Answer({})
-        from swarmd.cli import status_facts  # noqa: PLC0415 - loads gRPC
-
-        return Answer({"programs": status_facts.read_programs(report, state_dir)})
-    answer = Answer({"programs": json.loads(text)})
-    for program in (item for item in answer.programs if item.get("has_crashed")):
-        task_id = program["state"]["last_failure"]["task_id"]
-        program["said"] = node_state.last_line(state_dir.tasks / task_id)
-    if count := report.fact("agent", "omitted_programs"):
-        answer.warnings.append(f"{count} more programs are not listed")
+        answer = local_view.read(report, state_dir, node, names)
+    if problem:
+        answer.problems.insert(0, problem)
     return answer
 
 

@@ -8,30 +8,33 @@ import asyncio
 import contextlib
 import json
 import time
-from collections import Counter
 from collections.abc import AsyncIterator, Sequence
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
 
 import grpc
+from google.protobuf.json_format import ParseDict
 
 from swarmd import api
+from swarmd.api.display import absences
 from swarmd.api.enums import enum_name
 from swarmd.api.lifecycle import breakers
+from swarmd.api.protos import states_pb2
 from swarmd.api.protos.condition_pb2 import GetConditionRequest
 from swarmd.api.protos.condition_pb2_grpc import ConditionStub
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.api.protos.governor_pb2 import ListBreakersRequest
 from swarmd.api.protos.governor_pb2_grpc import GovernorStub
-from swarmd.api.protos.states_pb2 import ServiceState
-from swarmd.api.replicas.state import State
-from swarmd.cli import program_states
+from swarmd.cli import local_tasks, local_view
 from swarmd.cli import supervisord as sv
-from swarmd.cli.local_tasks import LocalTask, summarize_services
+from swarmd.cli.local_tasks import LocalTask
 from swarmd.cli.node_report import NodeReport
-from swarmd.cli.node_state import last_line, stall_error
+from swarmd.cli.node_state import NodeState
 from swarmd.cli.systemd import UNIT, find_unit
 from swarmd.concurrency import time_limit
+from swarmd.ctl.daily.status import Answer
+from swarmd.ctl.json_messages import ServiceState
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.rpc.channel import dial_control
 from swarmd.state.state_dir import StateDir
@@ -43,36 +46,28 @@ _MAX_BREAKERS: Final = 10
 _CPU_SECONDS: Final = 0.1
 
 
-def read_programs(report: NodeReport, state_dir: StateDir) -> list[dict[str, Any]]:
-    """Return the programs of a node that is stopped or older than 0.6.0."""
-    facts = gather(report, state_dir, "", "")
-    states = program_states.read(report, has_manager="hostname" in facts["node"])
-    return program_states.to_programs(facts, states)
-
-
-def gather(report: NodeReport, state_dir: StateDir, state: str, reason: str) -> dict[str, Any]:
-    """Collect the facts of a node that has this state."""
-    facts = report.facts
+def gather(
+    report: NodeReport, state_dir: StateDir, node: NodeState, answer: Answer
+) -> dict[str, Any]:
+    """Collect the facts of a node. Those about its programs come from the answer."""
+    facts, stall = report.facts, node.is_stalled
     processes = [_parent_process(report), *facts.get("processes", [])] if report.alive else []
-    stall = state != "ready" and stall_error(state_dir)
     supervisords = [] if stall else list(sv.supervisords(state_dir))
-    tasks = [task for supervisord in supervisords for task in _local_tasks(supervisord)]
+    tasks = [] if stall else local_tasks.read(state_dir)
     usage = _measure([process["pid"] for process in processes], tasks)
     quorum: dict[str, str] = next(
         (process["facts"] for process in processes if process["name"] == "etcd"), {}
     )
     unit = find_unit(state_dir)
     nginx = None if stall else find_listening_master(state_dir.volatile.nginx)
-    leadership = _leadership(facts if report.alive else {})
-    states = program_states.read(report, has_manager="hostname" in leadership)
-    absent = program_states.list_absences(report, states)
-    services = _services(tasks, usage, processes, absent["not_running"])
-    _add_failures(services, states, state_dir)
+    states = answer.local_states
+    if not states and not answer.is_partial:  # A leader of 0.6.0 sends none.
+        states = [program.state for program in local_view.read_reported(report) or ()]
     return {
-        "state": state,
-        "reason": reason,
+        "state": node.state,
+        "reason": node.reason,
         "warnings": [
-            warning for warning in (*report.errors, *report.warnings) if warning not in reason
+            warning for warning in (*report.errors, *report.warnings) if warning not in node.reason
         ],
         "problems": report.problems,
         "local_restarts": int(_agent_fact("local_restarts", processes) or 0),
@@ -81,7 +76,7 @@ def gather(report: NodeReport, state_dir: StateDir, state: str, reason: str) -> 
             "id": facts.get("node_id", ""),
             "cluster_id": facts.get("cluster_id", ""),
             "role": facts.get("role", ""),
-            **leadership,
+            **_leadership(facts if report.alive else {}),
         },
         "quorum": quorum,
         "networks": _agent_fact("networks", processes),
@@ -91,17 +86,11 @@ def gather(report: NodeReport, state_dir: StateDir, state: str, reason: str) -> 
         "control_api": facts.get("control_api", ""),
         "state_dir": str(state_dir.root),
         "versions": _versions(facts, processes, supervisords) if report.alive else {},
-        "services": services,
-        **absent,
+        "services": _services(states, tasks, usage, state_dir),
+        **_list_absences(report, states),
         "processes": [_process_row(process, usage) for process in processes],
         "tasks": [_task_row(task, usage) for task in tasks],
     }
-
-
-def _local_tasks(supervisord: sv.Supervisord) -> list[LocalTask]:
-    tasks = [LocalTask.from_process_info(info) for info in supervisord.tasks()]
-    details = supervisord.task_details()
-    return [task.with_details(details.get(task.id, {})) for task in tasks]
 
 
 def _agent_fact(fact: str, processes: list[dict[str, Any]]) -> str:
@@ -125,46 +114,61 @@ def _versions(
 
 
 def _services(
+    states: Sequence[ServiceState],
     tasks: list[LocalTask],
     usage: dict[int, tuple[float, int]],
-    processes: list[dict[str, Any]],
-    not_running: list[dict[str, Any]],
+    state_dir: StateDir,
 ) -> list[dict[str, Any]]:
-    impaired = (_agent_fact("impaired", processes) or "").split()
-    rows = summarize_services(
-        [task for task in tasks if task.id],
-        usage,
-        json.loads(_agent_fact("replicas", processes) or "{}"),
-        impaired,
-    )
-    # supervisord has only the last few tasks of a replica. Agents before 0.5.0 report no count.
-    restarts = json.loads(_agent_fact("restarts", processes) or "null")
-    missing = Counter(
-        entry["service"] for entry in not_running if entry["state"] in (State.FAILED, State.PENDING)
-    )
-    for row in rows:
-        row["wanted"] = max(row["wanted"], row["running"] + missing[row["name"]])
-        if restarts is not None:
-            row["restarts"] = restarts.get(row["name"], 0)
+    """Return the released form of the states, with the resources that their processes use."""
+    rows, by_service = [], local_tasks.by_service(tasks)
+    for state in sorted(states, key=lambda state: state.name):
+        if not ((own := by_service[state.name]) or state.desired):
+            continue
+        samples = [usage[task.pid] for task in own if task.pid in usage]
+        rows.append(
+            {
+                "name": state.name,
+                "running": state.running,
+                "wanted": state.desired,
+                "restarts": state.restarts,
+                "oom_kills": sum(task.oom_kills for task in own),
+                "cpu_percent": round(sum(cpu for cpu, _ in samples), 1) if samples else None,
+                "memory_bytes": sum(memory for _, memory in samples) if samples else None,
+                "last_failure": _last_failure(state, own, state_dir),
+            }
+        )
     return rows
 
 
-def _add_failures(
-    rows: list[dict[str, Any]], states: Sequence[ServiceState], state_dir: StateDir
-) -> None:
-    """Use the states' restarts and failures. Those from supervisord remain for a stopped node."""
-    by_name = {state.name: state for state in states}
-    for row in rows:
-        if state := by_name.get(row["name"]):
-            row["restarts"], last = state.restarts, state.last_failure
-            if last.exit_code and last.task_id != (row["last_failure"] or {}).get("task"):
-                row["last_failure"] = {
-                    "task": last.task_id,
-                    "exit_code": last.exit_code,
-                    "at": last.at,
-                }
-        if failure := row["last_failure"]:
-            failure["said"] = last_line(state_dir.tasks / failure["task"])
+def _last_failure(
+    state: ServiceState, tasks: list[LocalTask], state_dir: StateDir
+) -> dict[str, Any] | None:
+    last = state.last_failure
+    if not last.exit_code:
+        return None
+    said = local_view.last_line(state_dir.tasks / last.task_id)
+    failure = {"task": last.task_id, "exit_code": last.exit_code, "at": last.at, "said": said}
+    if cause := next((task.cause for task in tasks if task.id == last.task_id), ""):
+        failure["cause"] = cause
+    return failure
+
+
+def _list_absences(report: NodeReport, states: Sequence[ServiceState]) -> dict[str, list[Any]]:
+    if (
+        report.alive
+        and not report.fact("agent", "programs")
+        and report.fact("agent", "not_running")
+    ):
+        rows = json.loads(report.fact("agent", "not_running"))  # from an agent of 0.5.0
+        return {"not_working": rows, "not_running": rows}
+    parsed = [
+        ParseDict(state.fields, states_pb2.ServiceState(), ignore_unknown_fields=True)
+        for state in states
+    ]
+    return {
+        "not_working": list(map(asdict, absences.not_working(parsed))),
+        "not_running": list(map(asdict, absences.not_running(parsed))),
+    }
 
 
 def _parent_process(report: NodeReport) -> dict[str, Any]:

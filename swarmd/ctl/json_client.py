@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import click
 
+from swarmd.ctl.json_messages import Fields, ListProgramsResponse
 from swarmd.ctl.output.table import printable_text
 from swarmd.ctl.settings import Settings, current_settings
 from swarmd.errors import (
@@ -21,8 +22,6 @@ from swarmd.errors import (
 )
 from swarmd.rpc import local_socket
 
-Fields = dict[str, Any]
-"""A message in the form of `swarmd.api.json_form`, which omits default values."""
 _TIMEOUT_SECONDS: Final = 30.0
 _COMPLETION_SECONDS: Final = 2.0
 _ERRORS: Final = {Status.UNAVAILABLE: UnavailableError, Status.NOT_FOUND: UnknownNameError}
@@ -113,17 +112,17 @@ def complete_names(ctx: click.Context, _: click.Parameter, prefix: str) -> list[
     """Complete the names of stacks and services, and after a dot those of replicas."""
     try:
         with connect(current_settings(ctx), _COMPLETION_SECONDS) as manager:
-            programs = manager.call("Programs/ListPrograms").get("programs", ())
+            programs = ListProgramsResponse(manager.call("Programs/ListPrograms")).programs
     except (SwarmError, OSError, click.ClickException):
         return []  # an error cannot be displayed
-    names = {program.get("stack", "") for program in programs}
+    names = {program.stack for program in programs}
     for program in programs:
-        state = program["state"]
-        own = {state["name"]}
+        state = program.state
+        own = {state.name}
         if prefix and ctx.info_name != "rm":
-            own.add(state["name"].removeprefix(f"{program.get('stack')}_"))
+            own.add(state.name.removeprefix(f"{program.stack}_"))
         if (base := prefix.rpartition(".")[0]) in own:
-            own = {f"{base}.{number + 1}" for number in range(state.get("desired", 0))}
+            own = {f"{base}.{number + 1}" for number in range(state.desired)}
         names |= own
     return sorted(name for name in names if name and name.startswith(prefix))
 

@@ -28,6 +28,7 @@ RUN_ELSEWHERE = {
     "swarmctl node convert": "interop/migration/test_guide.py",
     "swarmctl node demote": "faults/test_three_managers.py",
     "swarmctl node pair": "interop/migration/test_guide.py",
+    "swarmctl node roll": "packages/rolls/reboots.py",
     "swarmctl ui --end": "integration/access/test_dashboard.py",
     "swarmctl volume create": "integration/cluster/test_volumes.py",
     "swarmd deploy": "integration/supervisorctl/test_access.py",

@@ -10,6 +10,7 @@ from swarmd.api import times
 from swarmd.api.protos.programs_pb2 import OutputLine
 from swarmd.concurrency import time_limit
 from swarmd.errors import SwarmError
+from swarmd.text import strip_colors
 
 SubscribeLogs = Callable[[api.SubscribeLogsRequest, Any], AsyncIterator[api.SubscribeLogsMessage]]
 _LINES: Final = 15  # Node.js prints its error above ten stack frames
@@ -33,7 +34,7 @@ async def read_tail(
                 lines += (
                     OutputLine(at=times.seconds(message.timestamp), text=text[:_MAX_LINE_CHARS])
                     for message in response.messages
-                    for text in message.data.decode(errors="replace").splitlines()
+                    for text in strip_colors(message.data.decode(errors="replace")).splitlines()
                     if text.strip()
                 )
     return sorted(lines, key=lambda line: line.at)[-_LINES:]

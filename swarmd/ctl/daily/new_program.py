@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from swarmd.ctl.json_client import Fields
+from swarmd.ctl.json_messages import Fields
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.errors import InvalidArgumentError

@@ -10,7 +10,18 @@ import click
 
 from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
-from swarmd.ctl.json_client import Fields, Manager, connect, names_argument, reporting_errors
+from swarmd.ctl.json_client import Manager, connect, names_argument, reporting_errors
+from swarmd.ctl.json_messages import (
+    Deployment,
+    DeploymentFailure,
+    Fields,
+    GetDeploymentResponse,
+    GetTargetsResponse,
+    ListProgramsResponse,
+    Progress,
+    StartDeploymentResponse,
+    Target,
+)
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.ctl.settings import current_settings
@@ -89,20 +100,20 @@ def run(verb: str, names: Sequence[str], timeout_seconds: float | None) -> NoRet
                 new_program.start_node(settings.first_start)
         with connect(settings) as manager:
             found = _find(manager, verb, () if program else names)
-            targets, hostname = found.get("targets", ()), found.get("hostname", "this server")
-            full_names = [target["name"] for target in targets] or names
+            targets, hostname = found.targets, found.hostname or "this server"
+            full_names = [target.name for target in targets] or names
             place = f" on {hostname}" if settings.hosts else ""
             operation = _Operation(manager, verb, full_names, place)
-            fields = {"spec": program.spec(found["node_id"])} if program else _select(targets)
+            fields = {"spec": program.spec(found.node_id)} if program else _select(targets)
             deployment = operation.begin(fields, min(timeout_seconds or 0, _MAX_SECONDS))
             if program:
                 program.show(hostname)
             sys.exit(operation.report(operation.follow(deployment)))
 
 
-def _find(manager: Manager, verb: str, names: Sequence[str]) -> Fields:
+def _find(manager: Manager, verb: str, names: Sequence[str]) -> GetTargetsResponse:
     try:
-        return manager.call("Programs/GetTargets", names=names)
+        return GetTargetsResponse(manager.call("Programs/GetTargets", names=names))
     except UnknownNameError as error:
         if verb != "start":
             raise
@@ -110,15 +121,15 @@ def _find(manager: Manager, verb: str, names: Sequence[str]) -> Fields:
         raise UnknownNameError(f"{error}\nTo add a program, run `{usage}`") from error
 
 
-def _select(targets: Sequence[Fields]) -> Fields:
+def _select(targets: Sequence[Target]) -> Fields:
     fields: Fields = {"stacks": [], "service_ids": [], "task_ids": []}
     for target in targets:
-        if target.get("is_stack"):
-            fields["stacks"].append(target["name"])
-        elif "task_id" in target:
-            fields["task_ids"].append(target["task_id"])
+        if target.is_stack:
+            fields["stacks"].append(target.name)
+        elif target.task_id:
+            fields["task_ids"].append(target.task_id)
         else:
-            fields["service_ids"] += target["service_ids"]
+            fields["service_ids"] += target.service_ids
     return fields
 
 
@@ -138,78 +149,80 @@ class _Operation:
     def _seconds(self) -> float:
         return time.monotonic() - self._began_at
 
-    def begin(self, fields: Fields, timeout: float) -> Fields:
+    def begin(self, fields: Fields, timeout: float) -> Deployment:
         """Start the operation, after any deployment that has the lock of one of its stacks."""
         fields = fields | {"id": self._id, "action": self._verb.upper(), "timeout_seconds": timeout}
-        while other := (response := self._call("StartOperation", **fields)).get("other"):
+        while True:
+            response = StartDeploymentResponse(self._call("StartOperation", **fields))
+            if not (other := response.other):
+                return response.deployment
             obstacle = (
-                f"{other['origin'].get('author')} is still changing {other['subject']}; you can"
-                f" cancel that with `swarmctl deployment cancel {other['id']}`"
+                f"{other.origin.author} is still changing {other.subject}; you can cancel that"
+                f" with `swarmctl deployment cancel {other.id}`"
             )
             if timeout and self._seconds > timeout:
                 raise SwarmError(f"nothing was changed: {obstacle}")
             self._notify(f"Waiting: {obstacle}")
-            if other.get("detached"):
-                self._call("CancelDeployment", id=other["id"], only_if_blocked=True)
+            if other.detached:
+                self._call("CancelDeployment", id=other.id, only_if_blocked=True)
             time.sleep(_POLL_SECONDS)
-        deployment: Fields = response["deployment"]
-        return deployment
 
-    def follow(self, deployment: Fields) -> Fields:
+    def follow(self, deployment: Deployment) -> Deployment:
         """Wait for the end, and explain a delay."""
         try:
-            while "state" not in deployment:
-                version = deployment["meta"].get("version", {}).get("index", 0)
-                response = self._call("GetDeployment", id=self._id, known_version=version)
-                deployment = response["deployment"]
-                for entry in response.get("progress", ()):
+            while deployment.state == "RUNNING":
+                version = deployment.meta.version.index
+                response = GetDeploymentResponse(
+                    self._call("GetDeployment", id=self._id, known_version=version)
+                )
+                deployment = response.deployment
+                for entry in response.progress:
                     self._explain_delay(entry)
         except KeyboardInterrupt:
             self._notify(f"The {self._verb} continues in the background: see `{self._status}`")
             raise
         return deployment
 
-    def _explain_delay(self, progress: Fields) -> None:
-        reasons = words.brief_error("; ".join(progress.get("reasons", ())))
+    def _explain_delay(self, progress: Progress) -> None:
+        reasons = words.brief_error("; ".join(progress.reasons))
         is_unusual = reasons or self._verb == "stop"
         if self._seconds > (_NOTICE_SECONDS if is_unusual else _SLOW_SECONDS):
-            name = progress["service"]["spec"]["annotations"]["name"]
-            self._notify(f"Waiting for {name} to {self._verb}{': ' * bool(reasons)}{reasons}")
+            text = f"Waiting for {progress.service.spec.annotations.name} to {self._verb}"
+            self._notify(f"{text}: {reasons}" if reasons else text)
 
-    def report(self, deployment: Fields) -> ExitStatus:
-        members = deployment.get("members", ())
-        for warning in deployment.get("warnings", ()):
+    def report(self, deployment: Deployment) -> ExitStatus:
+        for warning in deployment.warnings:
             echo_wrapped(warning, "Warning: ", err=True)
-        if deployment["state"] != "SUCCEEDED":
+        if deployment.state != "SUCCEEDED":
             self._report_failure(deployment)
             return ExitStatus.FAILED
-        if any("change" in member for member in members):
+        if any(member.change != "NONE" for member in deployment.members):
             echo_wrapped(f"{_PAST[self._verb]} {self._subject} in {max(0.1, self._seconds):.1f} s")
             return ExitStatus.CLEAN
-        remarks = [f"{item['name']} {item.get('remark', 'is not running')}" for item in members]
+        remarks = [f"{item.name} {item.remark or 'is not running'}" for item in deployment.members]
         echo_wrapped(f"Nothing to {self._verb}: {words.listed(remarks)}")
         return ExitStatus.FAILED if self._verb == "restart" else ExitStatus.CLEAN
 
-    def _report_failure(self, deployment: Fields) -> None:
-        for failure in deployment.get("failures", [{"message": deployment.get("cause", "")}]):
-            echo_wrapped(words.brief_error(failure["message"]), err=True)
+    def _report_failure(self, deployment: Deployment) -> None:
+        if not deployment.failures:
+            echo_wrapped(words.brief_error(deployment.cause), err=True)
+        for failure in deployment.failures:
+            echo_wrapped(words.brief_error(failure.message), err=True)
             for line in self._output_of(failure):
                 echo_wrapped(line.expandtabs(), "  | ", err=True)
-        members = deployment["members"]
-        if skipped := [member["name"] for member in members if member.get("pending")]:
+        if skipped := [member.name for member in deployment.members if member.pending]:
             self._notify(f"Not {_PAST[self._verb].lower()}: {', '.join(skipped)}")
         advice = f"see `{self._status}`"
-        if members[0].get("change") == "CREATE":
+        if deployment.members[0].change == "CREATE":
             advice = f"swarmd keeps trying until you run `{words.command(f'rm {self._subject}')}`"
         self._notify(f"Failed to {self._verb} {self._subject}: {advice}")
 
-    def _output_of(self, failure: Fields) -> list[str]:
+    def _output_of(self, failure: DeploymentFailure) -> Sequence[str]:
         """Return the stored output, or the current one if that was late or needs another role."""
-        stored: list[str] = failure.get("output", [])
-        if "task_id" not in failure or stored not in ([], ["REDACTED"]):
-            return stored
-        found = self._manager.call("Programs/ListPrograms", names=[failure["service"]])
-        return [line["text"] for line in found["programs"][0]["details"].get("output", ())]
+        if not failure.task_id or list(failure.output) not in ([], ["REDACTED"]):
+            return failure.output
+        found = self._manager.call("Programs/ListPrograms", names=[failure.service])
+        return [line.text for line in ListProgramsResponse(found).programs[0].details.output]
 
     def _notify(self, text: str) -> None:
         if text not in self._printed:

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from swarmd.ctl.json_client import Fields
+from swarmd.ctl.json_messages import Details, Program
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_lines, table_lines, wrap_text
 from swarmd.ctl.output.table import Colored
@@ -18,29 +18,36 @@ _IDLE: Final = ("stopped", "scheduled", "complete", "exited")
 _TITLES: Final = ("NAME", "STATE", "UP", "UPTIME", "RESTARTS", "CPU", "MEMORY", "NEXT RUN")
 
 
-def verdict(programs: Sequence[Fields], problems: Sequence[str], *, is_local: bool) -> str:
-    """Answer "is everything all right?". `problems` are those that no program has."""
-    programs = [item for item in programs if item.get("is_down") or not item.get("is_endpoint")]
-    if down := sorted(program["state"]["name"] for program in programs if program.get("is_down")):
-        total, verb = words.counted(len(programs), "program"), "have" if down[1:] else "has"
-        problems = [*problems, f"{len(down)} of {total} {verb} a problem: {words.listed(down)}"]
-    if problems:
-        return ". ".join(problems)
-    if is_local and not programs:
-        return "swarmd is ready, and runs no programs on this server"
-    if not programs:
-        return f"No programs yet. Start one with `{words.command('start NAME -- COMMAND')}`"
-    counts = Counter(program["state"]["state"] for program in programs)
-    if list(counts) == ["stopped"]:
-        return f"Nothing is running: {words.counted(len(programs), 'program')} stopped"
+def describe_problems(programs: Sequence[Program]) -> str:
+    """Return text such as "1 of 3 programs has a problem: web", or "" if none has."""
+    programs = _counted(programs)
+    if not (names := sorted(item.state.name for item in programs if item.state.has_problem)):
+        return ""
+    total, verb = words.counted(len(programs), "program"), "have" if names[1:] else "has"
+    return f"{len(names)} of {total} {verb} a problem: {words.listed(names)}"
+
+
+def count_states(programs: Sequence[Program]) -> str:
+    """Return text such as "2 programs running, 1 stopped", or "" if there are no programs."""
+    counts = Counter(program.state.state for program in _counted(programs))
+    if not counts:
+        return ""
     (state, count), *others = sorted(counts.items(), key=lambda item: (item[0] != "running", item))
     parts = (f"{words.counted(count, 'program')} {state}", *(f"{n} {name}" for name, n in others))
-    return f"No problems{' on this server' * is_local}: {', '.join(parts)}"
+    return ", ".join(parts)
 
 
-def show_table(programs: Sequence[Fields]) -> None:
+def are_stopped(programs: Sequence[Program]) -> bool:
+    return all(program.state.state == "stopped" for program in _counted(programs))
+
+
+def _counted(programs: Sequence[Program]) -> list[Program]:
+    return [item for item in programs if item.state.has_problem or not item.is_endpoint]
+
+
+def show_table(programs: Sequence[Program]) -> None:
     """Print a row for each program, and the cause below each one that has a problem."""
-    ordered = sorted(programs, key=lambda program: program["state"]["name"])
+    ordered = sorted(programs, key=lambda program: program.state.name)
     rows = list(map(_row, ordered))
     used = [index for index in range(len(_TITLES)) if any(row[index] for row in rows)]
     if rows:
@@ -55,102 +62,100 @@ def show_table(programs: Sequence[Fields]) -> None:
         )
 
 
-def _row(program: Fields) -> tuple[str, ...]:
-    state, since, due = program["state"], program.get("up_since"), program.get("next_run_at")
-    color = "red" if program.get("is_down") else "green" if state["state"] == "running" else ""
-    is_idle = state["state"] in _IDLE or not state.get("desired")
+def _row(program: Program) -> tuple[str, ...]:
+    state, since, due = program.state, program.up_since, program.next_run_at
+    color = "red" if state.has_problem else "green" if state.state == "running" else ""
+    is_idle = state.state in _IDLE or not state.desired
     return (
-        state["name"],
-        Colored(state["state"], color),
-        "-" if is_idle else f"{state.get('running', 0)}/{state['desired']}",
+        state.name,
+        Colored(state.state, color),
+        "-" if is_idle else f"{state.running}/{state.desired}",
         words.span(time.time() - since) if since else "-",
-        str(state.get("restarts", 0)),
-        *_usage(program.get("details", {})),
+        str(state.restarts),
+        *_usage(program.details),
         words.clock(due).removesuffix(":00") if due else "",
     )
 
 
-def _usage(details: Fields) -> tuple[str, str]:
-    if not (memory := details.get("memory_bytes")):
+def _usage(details: Details) -> tuple[str, str]:
+    if not details.memory_bytes:
         return "", ""
-    return f"{details.get('cpu_percent', 0):.1f}%", f"{memory / (1 << 20):.1f} MiB"
+    return f"{details.cpu_percent:.1f}%", f"{details.memory_bytes / (1 << 20):.1f} MiB"
 
 
-def _cause(program: Fields) -> str:
-    state = program["state"]
-    if not program.get("is_down"):
+def _cause(program: Program) -> str:
+    state, failure = program.state, program.state.last_failure
+    if not state.has_problem:
         return ""
-    if not program.get("has_crashed"):
-        return words.brief_error(state.get("reason", "it has not started yet"))
-    failure = state["last_failure"]
-    text = f"{words.brief_error(failure.get('err', 'failed'))} at {words.clock(failure['at'])}"
-    if (seconds := state.get("next_start_at", 0) - time.time()) >= 1:
+    if not program.has_crashed:
+        return words.brief_error(state.reason or "it has not started yet")
+    text = f"{words.brief_error(failure.err or 'failed')} at {words.clock(failure.at)}"
+    if (seconds := state.next_start_at - time.time()) >= 1:
         text += f", next start in {words.span(seconds)}"
-    elif state["state"] == "paused":
+    elif state.state == "paused":
         text += " paused its update"
-    elif state["state"] == "failed" and not state.get("has_schedule"):
+    elif state.state == "failed" and not state.has_schedule:
         text += ", not restarted"
-    return ": ".join(filter(None, (text, program.get("said"))))
+    return ": ".join(filter(None, (text, program.said)))
 
 
-def show_program(program: Fields) -> None:
+def show_program(program: Program) -> None:
     """Print one screen about one program."""
     lines = [*wrap_text(_headline(program)), *wrap_text(_cause(program), "  ", max_lines=3)]
-    if "details" in program:
+    if program.details:
         lines.append("")
         for title, text in _facts(program):
             lines += wrap_text(text, f"{title:<10}", max_lines=2)
     count = max(_MIN_OUTPUT_LINES, min(_OUTPUT_LINES, _SCREEN_LINES - len(lines) - 1))
-    if output := program.get("details", {}).get("output", [])[-count:]:
+    if output := program.details.output[-count:]:
         lines.append("")
     for line in output:
-        prefix = f"{words.clock(line['at'])} | "
-        lines += wrap_text(line["text"].expandtabs(), prefix, max_lines=1)
+        lines += wrap_text(line.text.expandtabs(), f"{words.clock(line.at)} | ", max_lines=1)
     echo_lines(*lines)
 
 
-def _headline(program: Fields) -> str:
-    state = program["state"]
-    parts = [f"{state['name']}: {state['state']}"]
-    if state["state"] == "running" and (since := program.get("up_since")):
+def _headline(program: Program) -> str:
+    state = program.state
+    parts = [f"{state.name}: {state.state}"]
+    if state.state == "running" and (since := program.up_since):
         parts[0] += f" since {words.clock(since)} ({words.span(time.time() - since)})"
-    if state.get("desired", 0) > 1:
-        parts.append(f"{state.get('running', 0)} of {state['desired']} replicas up")
-    if restarts := state.get("restarts"):
-        parts.append(words.counted(restarts, "restart"))
-    for title, key in (("last", "last_run_at"), ("next", "next_run_at")):
-        if key in program:
-            parts.append(f"{title} run at {words.clock(program[key])}")
+    if state.desired > 1:
+        parts.append(f"{state.running} of {state.desired} replicas up")
+    if state.restarts:
+        parts.append(words.counted(state.restarts, "restart"))
+    for title, at in (("last", program.last_run_at), ("next", program.next_run_at)):
+        if at:
+            parts.append(f"{title} run at {words.clock(at)}")
     return ", ".join(parts)
 
 
-def _facts(program: Fields) -> Iterator[tuple[str, str]]:
+def _facts(program: Program) -> Iterator[tuple[str, str]]:
     """Yield the title and text of each line. A line without text is left out."""
-    state, details = program["state"], program["details"]
-    yield "Image", details.get("image", "")
-    yield "Command", shlex.join(details.get("command", ())).replace(words.LITERAL_BRACES, "{{")
-    places = (
-        ("as", details.get("user")),
-        ("in", details.get("directory")),
-        ("on", words.listed(details.get("hosts", ()))),
-    )
+    state, details = program.state, program.details
+    yield "Image", details.image
+    yield "Command", shlex.join(details.command).replace(words.LITERAL_BRACES, "{{")
+    places = (("as", details.user), ("in", details.directory), ("on", words.listed(details.hosts)))
     yield "Runs", ", ".join(f"{word} {value}" for word, value in places if value)
-    yield "Ports", ", ".join(map(str, details.get("ports", ())))
-    release = f"{details['release']}, deployed at {words.clock(details.get('deployed_at', 0))}"
-    yield "Release", release + (f" by {details['author']}" if "author" in details else "")
-    for name, count in sorted(state.get("other_releases", {}).items()):
+    yield "Ports", ", ".join(map(str, details.ports))
+    release = f"{details.release}, deployed at {words.clock(details.deployed_at)}"
+    yield "Release", f"{release} by {details.author}" if details.author else release
+    for name, count in sorted(state.other_releases.items()):
         yield "", f"{words.counted(count, 'replica')} still on {name}"
+    if state.other_releases and state.dependency_wait:
+        yield "", f"the update {state.dependency_wait}"
     cpu, memory = _usage(details)
     yield "Usage", memory and f"{cpu} CPU, {memory}"
-    if kills := details.get("oom_kills"):
+    if details.oom_kills:
         from swarmd.system import oom_kills  # noqa: PLC0415 - rarely needed
 
-        yield "", oom_kills.describe(kills)
-    others = (item for item in state.get("replicas", ()) if item["state"] != "running")
-    replicas = [f"{state['name']}.{r['slot']} {r['state']}" for r in others if "slot" in r]
-    yield "Replicas", ", ".join(replicas) if state.get("desired", 0) > 1 else ""
-    for index, event in enumerate(details.get("exits", ())):
-        text = f"{words.clock(event['entry']['at'])} {words.event_details(event)}"
-        yield "" if index else "Exits", text
-    if "exits" not in details and (failure := state.get("last_failure")):  # before an upgrade
-        yield "Exits", f"{words.clock(failure['at'])} {words.brief_error(failure.get('err', ''))}"
+        yield "", oom_kills.describe(details.oom_kills)
+    others = (item for item in state.replicas if item.slot and item.state != "running")
+    replicas = [f"{state.name}.{item.slot} {item.state}" for item in others]
+    yield "Replicas", ", ".join(replicas) if state.desired > 1 else ""
+    for index, event in enumerate(details.exits):
+        yield (
+            "" if index else "Exits",
+            f"{words.clock(event.entry.at)} {words.event_details(event)}",
+        )
+    if not details.exits and (failure := state.last_failure):  # before an upgrade
+        yield "Exits", f"{words.clock(failure.at)} {words.brief_error(failure.err)}"

@@ -1,20 +1,29 @@
 """The `status` command."""
 
+import contextlib
 import json
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
 import click
 
 from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.daily import screens
-from swarmd.ctl.json_client import Fields, Manager, connect, names_argument, reporting_errors
+from swarmd.ctl.json_client import Manager, connect, names_argument, reporting_errors
+from swarmd.ctl.json_messages import (
+    Fields,
+    GetConditionResponse,
+    ListDomainsResponse,
+    ListProgramsResponse,
+    Target,
+)
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped
+from swarmd.ctl.output.table import printable_text
 from swarmd.ctl.settings import current_settings
-from swarmd.errors import ExitStatus
+from swarmd.errors import ExitStatus, UnavailableError
 
 _WATCH_SECONDS: Final = 1.0
 _MAX_DOMAIN_ERRORS: Final = 3
@@ -34,73 +43,107 @@ def status_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 class Answer:
-    """The programs, and what else is wrong. `warnings` do not affect the verdict."""
+    """The programs, what else is wrong, and how much of that is known."""
 
-    def __init__(self, response: Fields) -> None:
-        self.programs: list[Fields] = response.get("programs", [])
-        self.targets: list[Fields] = response.get("targets", [])
+    def __init__(self, response: ListProgramsResponse, *, is_partial: bool = False) -> None:
+        self.programs = response.programs
+        self.targets = response.targets
+        self.local_states = response.local_states
+        self.is_partial = is_partial
+        """Whether the programs are only those of one node."""
+        self.is_outdated = bool(response.silent_hosts)
+        """Whether a program may have ended unnoticed."""
         self.problems = [
             f"{words.listed(sorted(hosts))} {'are' if hosts[1:] else 'is'} {state}"
-            for state in ("down", "degraded")
-            if (hosts := response.get(f"{state}_hosts"))
+            for state, hosts in (
+                ("down", response.down_hosts),
+                ("degraded", response.degraded_hosts),
+                ("not reporting", sorted({*response.silent_hosts} - {*response.degraded_hosts})),
+            )
+            if hosts
         ]
+        """What is wrong apart from the programs."""
         self.warnings: list[str] = []
-        self.is_local = False
-        """Whether the programs are only those of one node."""
+        """What does not affect the verdict."""
 
-    def add_domains(self, response: Fields) -> None:
+    def add_domains(self, response: ListDomainsResponse) -> None:
         """Add the errors of the programs' domains, and those of the proxy if there is a domain."""
-        services = {program["state"]["service_id"] for program in self.programs}
-        domains = [item for item in response.get("domains", ()) if item["service_id"] in services]
-        if domains and (problems := response.get("problems")):
+        services = {program.state.service_id for program in self.programs}
+        domains = [item for item in response.domains if item.service_id in services]
+        if domains and response.problems:
             self.problems.append("The HTTPS proxy has a problem")
-            self.warnings += problems
-        errors = [
-            f"domain {item['name']}: {error}"
-            for item in domains
-            for error in item.get("errors", ())
-        ]
+            self.warnings += response.problems
+        errors = [f"domain {item.name}: {error}" for item in domains for error in item.errors]
         if len(errors) > _MAX_DOMAIN_ERRORS:
             errors[_MAX_DOMAIN_ERRORS:] = ["`swarmctl domain ls` shows more errors of domains"]
         self.warnings += errors
 
-    @property
-    def exit_status(self) -> ExitStatus:
-        """The exit status that follows the programs."""
-        if self.problems or any(program.get("is_down") for program in self.programs):
+    def exit_status(self, *, check: bool) -> ExitStatus:
+        """Return the exit status that follows the programs."""
+        has_problem = any(program.state.has_problem for program in self.programs)
+        if has_problem or self.problems or self.is_outdated:
             return ExitStatus.DEGRADED
-        return ExitStatus.STOPPED if any(map(self._is_stopped, self.targets)) else ExitStatus.CLEAN
+        is_stopped = any(map(self._is_stopped, self.targets))
+        if self.is_partial and self.targets and (check or is_stopped):  # Others may differ.
+            return ExitStatus.DEGRADED
+        return ExitStatus.STOPPED if is_stopped else ExitStatus.CLEAN
 
-    def _is_stopped(self, target: Fields) -> bool:
-        ids = target["service_ids"]
-        named = [item for item in self.programs if item["state"]["service_id"] in ids]
-        counted = [item for item in named if not item.get("is_endpoint")] or named
-        own = {item["state"]["state"] for item in counted}
-        if not target.get("is_stack"):
+    def _is_stopped(self, target: Target) -> bool:
+        named = [item for item in self.programs if item.state.service_id in target.service_ids]
+        counted = [item for item in named if not item.is_endpoint] or named
+        own = {item.state.state for item in counted}
+        if not target.is_stack:
             return not own.isdisjoint(("stopped", "exited"))
         return own - {"complete", "exited"} == {"stopped"}
 
-    def to_json(self) -> list[Fields]:
-        """Return the documented form of the programs."""
-        defaults = {
-            "name": "",
-            "state": "",
-            "reason": "",
-            "running": 0,
-            "desired": 0,
-            "restarts": 0,
-        }
-        return [
-            {key: program["state"].get(key, value) for key, value in defaults.items()}
-            | {"stack": program.get("stack", ""), "has_problem": program.get("is_down", False)}
-            for program in sorted(self.programs, key=lambda program: program["state"]["name"])
+    @property
+    def verdict(self) -> str:
+        """The answer to "is everything all right?"."""
+        sentences = list(filter(None, (*self.problems, screens.describe_problems(self.programs))))
+        if self.is_partial and self.programs and (sentences or self.targets):
+            sentences.append("This is a partial view: only this server's programs are known")
+        if self.is_outdated and self.programs:
+            sentences.append("The states may be outdated")
+        if sentences:
+            return ". ".join(sentences)
+        if not (counts := screens.count_states(self.programs)):
+            if self.is_partial:
+                return "swarmd is ready, and runs no programs on this server"
+            return f"No programs yet. Start one with `{words.command('start NAME -- COMMAND')}`"
+        if self.is_partial:
+            return f"No problems on this server: {counts}"
+        if screens.are_stopped(self.programs):
+            return f"Nothing is running: {counts}"
+        return f"No problems: {counts}"
+
+    def to_json(self) -> Fields:
+        """Return the documented fields."""
+        programs = [
+            {
+                "name": program.state.name,
+                "state": program.state.state,
+                "reason": program.state.reason,
+                "running": program.state.running,
+                "desired": program.state.desired,
+                "restarts": program.state.restarts,
+                "stack": program.stack,
+                "has_problem": program.state.has_problem,
+            }
+            for program in sorted(self.programs, key=lambda program: program.state.name)
         ]
+        return {
+            "verdict": self.verdict,
+            "is_partial": self.is_partial,
+            "is_outdated": self.is_outdated,
+            "programs": programs,
+        }
 
     def show(self) -> None:
-        if self.targets and len(self.programs) == 1 and not self.problems:
+        is_qualified = self.problems or self.is_partial or self.is_outdated
+        if self.targets and len(self.programs) == 1 and not is_qualified:
             screens.show_program(self.programs[0])
         else:
-            echo_wrapped(screens.verdict(self.programs, self.problems, is_local=self.is_local))
+            echo_wrapped(self.verdict)
             screens.show_table(self.programs)
         if self.warnings:
             click.echo()
@@ -108,14 +151,29 @@ class Answer:
             echo_wrapped(warning, "Warning: ")
 
 
-def ask(manager: Manager, names: Sequence[str]) -> Answer:
-    answer = Answer(manager.call("Programs/ListPrograms", names=names))
-    answer.add_domains(manager.call("Proxy/ListDomains"))
+def ask(manager: Manager, names: Sequence[str], node_id: str = "") -> Answer:
+    """Return the manager's answer. It has `local_states` if a node is named."""
+    response = manager.call("Programs/ListPrograms", names=names, node_id=node_id)
+    answer = Answer(ListProgramsResponse(response))
+    answer.add_domains(ListDomainsResponse(manager.call("Proxy/ListDomains")))
     if not names:
-        condition = manager.call("Condition/GetCondition", node_ids=["none"])
-        for warning in condition.get("warnings", ()):
-            answer.warnings.append(f"{warning['sentence']}: `{warning.get('command')}`")
+        condition = GetConditionResponse(manager.call("Condition/GetCondition", node_ids=["none"]))
+        for warning in condition.warnings:
+            findings = answer.problems if warning.is_problem else answer.warnings
+            findings.append(f"{warning.sentence}: `{warning.command}`")
     return answer
+
+
+@contextlib.contextmanager
+def needing_manager(names: Sequence[str]) -> Iterator[None]:
+    """Exit with status 4 if the state of named programs is unknown for lack of a manager."""
+    try:
+        yield
+    except UnavailableError as error:
+        if not names:
+            raise
+        click.echo(f"Error: {printable_text(str(error))}", err=True)
+        raise SystemExit(ExitStatus.DEGRADED) from error
 
 
 class Screen:
@@ -128,7 +186,7 @@ class Screen:
     def show(self, answer: Answer, facts: Fields | None = None) -> None:
         """Print the answer, and as JSON also the other facts."""
         if self.is_json:
-            fields = {**(facts or {}), "programs": answer.to_json()}
+            fields = {**(facts or {}), **answer.to_json()}
             click.echo(json.dumps(fields, indent=None if self._watch else 2))
             return
         if self._watch:
@@ -149,10 +207,10 @@ def status(ctx: click.Context, /, names: tuple[str, ...], *, check: bool, **flag
     """Show whether the programs are all right
 
     NAME is a stack, a service or a replica. With a name or --check, the exit status is 4 if a
-    program has a problem, and 3 if a named one is stopped.
+    program has a problem or its state is unknown, and 3 if a named one is stopped.
     """
     screen = Screen(**flags)
-    with reporting_errors(), connect(current_settings(ctx)) as manager:
+    with reporting_errors(), needing_manager(names), connect(current_settings(ctx)) as manager:
         while True:
             screen.show(answer := ask(manager, names))
-            screen.finish(answer.exit_status if names or check else 0)
+            screen.finish(answer.exit_status(check=check) if names or check else 0)

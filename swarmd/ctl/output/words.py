@@ -3,9 +3,11 @@
 import re
 import time
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
 import click
+
+from swarmd.ctl.json_messages import ProgramEvent
 
 LITERAL_BRACES: Final = '{{"{{"}}'
 """The template that expands to two opening braces."""
@@ -47,14 +49,15 @@ def brief_error(error: str) -> str:
     return re.sub(r"\btask: non-zero exit \((\d+)\)", r"exit \1", " ".join(error.split()))
 
 
-def event_details(event: dict[str, Any]) -> str:
-    """Return text such as "exit 1 after 6 h: KeyError", for a ProgramEvent message."""
-    entry = event["entry"]
-    text = brief_error(entry.get("why", ""))
-    uptime = entry.get("tasks", [{}])[0].get("uptime_seconds", 0)
-    if event["count"] > 1:
-        since = f" since {clock(event['first_at'])}" * (entry["at"] - event["first_at"] > 1)
-        text += f"{', ' * bool(text)}{event['count']} times{since}"
+def event_details(event: ProgramEvent) -> str:
+    """Return text such as "exit 1 after 6 h: KeyError"."""
+    entry = event.entry
+    text = brief_error(entry.why)
+    uptime = entry.tasks[0].uptime_seconds if entry.tasks else 0.0
+    if event.count > 1:
+        text = f"{text}, {event.count} times".removeprefix(", ")
+        if entry.at - event.first_at > 1:
+            text += f" since {clock(event.first_at)}"
     elif text and uptime >= 1:
         text += f" after {span(uptime)}"
-    return ": ".join(filter(None, (text, event.get("said"))))
+    return ": ".join(filter(None, (text, event.said)))

@@ -26,6 +26,7 @@ from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.views.explanations import problem_lines
 from swarmd.ctl.views.states import get_state
+from swarmd.text import strip_colors
 
 _MAX_LOG_LINES: Final = 5
 _OPTIONAL_SECONDS: Final = 3.0  # logs and node problems must not delay the result for long
@@ -185,7 +186,7 @@ async def fetch_log_tail(
         async with time_limit(seconds):
             async for response in control.logs.SubscribeLogs(request):
                 data += b"".join(message.data for message in response.messages)
-    return last_lines(data.decode(errors="replace").splitlines())
+    return last_lines(strip_colors(data.decode(errors="replace")).splitlines())
 
 
 def last_lines(lines: Iterable[str]) -> list[str]:

@@ -12,6 +12,7 @@ from swarmd.api.display import journal
 from swarmd.api.protos.journal_pb2 import ListJournalRequest, ListJournalResponse
 from swarmd.api.protos.programs_pb2 import ListEventsRequest
 from swarmd.ctl.client.connection import Control
+from swarmd.ctl.json_messages import ProgramEvent
 from swarmd.ctl.logs.times import parse_time
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import show_table
@@ -50,7 +51,7 @@ async def show(
             words.clock(times.seconds(event.entry.at)),
             event.entry.what,
             event.subject.removeprefix(f"{stack}_"),
-            words.event_details(json_form.encode(event)),
+            words.event_details(ProgramEvent(json_form.encode(event))),
         )
         for event in response.events
     ]

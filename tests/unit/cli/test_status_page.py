@@ -9,9 +9,11 @@ import pytest
 from click.testing import CliRunner
 
 from swarmd.cli import node_state, status_facts, status_page
-from swarmd.cli.local_tasks import LocalTask, summarize_services
+from swarmd.cli.local_tasks import LocalTask, to_programs
+from swarmd.cli.local_view import last_line
 from swarmd.cli.node_report import NodeReport
-from swarmd.cli.node_state import last_line
+from swarmd.cli.node_state import NodeState
+from swarmd.ctl.json_messages import ServiceState
 from swarmd.ctl.output import render as output
 from swarmd.state.state_dir import StateDir
 from tests.support.disks import fill, tmpfs_mounts
@@ -42,12 +44,18 @@ TASKS = [
 USAGE = {7: (12.0, 36 << 20), 8: (0.5, 1 << 20)}
 
 
-def test_service_summary():
-    other, api = summarize_services(TASKS, USAGE, {})
+def test_services_of_a_stopped_node(tmp_path):
+    states = [program.state for program in to_programs(TASKS)]
+    other, api = status_facts._services(states, TASKS, USAGE, StateDir(tmp_path))
     assert ("api", 1, 2, 2) == tuple(api[key] for key in ("name", "running", "wanted", "restarts"))
     assert (12.0, 36 << 20) == (api["cpu_percent"], api["memory_bytes"])
-    assert {"task": "b" * 25, "exit_code": 3, "at": NOW - 6} == api["last_failure"]
+    assert {"task": "b" * 25, "exit_code": 3, "at": NOW - 6, "said": ""} == api["last_failure"]
     assert (1, 1, None) == (other["running"], other["wanted"], other["last_failure"])
+
+
+def test_stopped_node_reports_one_dead_replica_of_two():
+    (api,) = to_programs(TASKS[:3])
+    assert ("failed", True, 1) == (api.state.state, api.state.has_problem, api.state.running)
 
 
 def render(monkeypatch: pytest.MonkeyPatch) -> str:
@@ -85,12 +93,12 @@ def test_json_keeps_the_released_task_keys():
     assert set(released.split()) <= set(row)
 
 
-def test_last_line_replaces_control_characters(tmp_path):
+def test_last_line_removes_colors_and_replaces_control_characters(tmp_path):
     assert "" == last_line(tmp_path)
     (tmp_path / "stdout.log").write_text("out\n")
     assert "out" == last_line(tmp_path)
-    (tmp_path / "stderr.log").write_bytes(b"first\nbad \x1b[2J\xff\n\n")
-    assert "bad ·[2J\ufffd" == last_line(tmp_path)
+    (tmp_path / "stderr.log").write_bytes(b"first\n\x1b[1;31mbad\x1b[0m \x1b[2J\x07\xff\n\x1b[m\n")
+    assert "bad ·\ufffd" == last_line(tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -103,14 +111,16 @@ def test_last_line_replaces_control_characters(tmp_path):
     ],
 )
 def test_stopped_node_reports_the_reason(tmp_path, facts, prefix):
-    state, reason = node_state.check(NodeReport(alive=False, facts=facts), StateDir(tmp_path))
+    state, reason, *_ = node_state.check(NodeReport(alive=False, facts=facts), StateDir(tmp_path))
     assert "stopped" == state
     assert reason.startswith(prefix)
 
 
-def test_service_without_a_process_is_listed():
-    rows = summarize_services(TASKS, USAGE, {"api": 3, "dead": 1})
-    assert [(1, 1), (1, 3), (0, 1)] == [(row["running"], row["wanted"]) for row in rows]
+def test_services_have_the_counts_of_the_answer(tmp_path):
+    """supervisord has a process for a replica that is not healthy yet, and none for another."""
+    states = [ServiceState({"name": name, "desired": 3}) for name in ("api", "dead")]
+    rows = status_facts._services(states, TASKS, USAGE, StateDir(tmp_path))
+    assert [(0, 3), (0, 3)] == [(row["running"], row["wanted"]) for row in rows]
 
 
 def test_full_disk_degrades_the_node():
@@ -118,19 +128,19 @@ def test_full_disk_degrades_the_node():
     with tmpfs_mounts() as mount:
         state_dir = StateDir(mount("size=4m"))
         state_dir.make()
-        assert ("ready", "") == node_state.check(report, state_dir)
+        assert NodeState("ready") == node_state.check(report, state_dir)
         fill(state_dir.root)
         reason = f"cannot write to {state_dir.root}/run: No space left on device"
-        assert ("degraded", reason) == node_state.check(report, state_dir)
+        assert NodeState("degraded", reason) == node_state.check(report, state_dir)
 
 
 def test_process_without_descriptors_degrades_the_node(tmp_path):
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as agent:
         processes = [{"name": "agent", "pid": agent.pid, "facts": {}}]
         report = NodeReport(alive=True, facts={"ready": True, "processes": processes})
-        assert ("ready", "") == node_state.check(report, StateDir(tmp_path))
+        assert NodeState("ready") == node_state.check(report, StateDir(tmp_path))
         resource.prlimit(agent.pid, resource.RLIMIT_NOFILE, (5, 5))
-        state, reason = node_state.check(report, StateDir(tmp_path))
+        state, reason, *_ = node_state.check(report, StateDir(tmp_path))
     assert "degraded" == state
     assert reason.startswith(f"agent (PID {agent.pid}) has reached its limit of 5 open files")
 

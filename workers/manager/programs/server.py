@@ -1,31 +1,30 @@
 """The Programs gRPC service."""
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 from swarmd import api
-from swarmd.api import nodes, services, tasks
+from swarmd.api import services, tasks
 from swarmd.api.display.next_run import find_next_run
 from swarmd.api.lifecycle import stopping
 from swarmd.api.program_names import Match, Names
 from swarmd.api.protos import programs_pb2 as messages
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.programs_pb2_grpc import ProgramsServicer
-from swarmd.api.replicas.messages import program
+from swarmd.api.protos.states_pb2 import ListStatesRequest, ServiceState
+from swarmd.api.replicas.messages import is_tied, program, select
 from swarmd.api.replicas.state import Replica
 from swarmd.api.replicas.summary import Summary
-from swarmd.api.scheduling import node_problems
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, UnknownNameError
 from swarmd.store import Store
 from workers.manager.access.permissions import Permissions, stack_of
-from workers.manager.journal.entries import Category
 from workers.manager.log_tails import SubscribeLogs
 from workers.manager.node_calls.server import NodeCallRelay
-from workers.manager.programs import details, events
+from workers.manager.programs import details, events, hosts
 from workers.manager.states.cache import StateCache
 
 _MAX_NAMES: Final = 1000
@@ -72,11 +71,14 @@ class ProgramsApi(ProgramsServicer):
         else:
             visible = [service.id for service in self._visible(context)]
             selected = list(map(_Selection, await self._states.read(now, visible)))
-            self._add_nodes(response)
+            hosts.add_impaired(self._store.view(), response)
+        response.silent_hosts.extend(hosts.list_silent(self._store.view(), _list_tasks(selected)))
         async for selection in iter_cooperatively(selected):
             response.programs.append(self._row(selection))
             if isinstance(due := find_next_run(selection.summary.service, now), float):
                 response.programs[-1].next_run_at = due
+            if request.node_id:
+                response.local_states.extend(_on_node(selection.summary, request.node_id))
         additions = [self._add_causes(response.programs)]
         if request.names:
             additions.append(self._add_details(response.programs, selected))
@@ -97,14 +99,6 @@ class ProgramsApi(ProgramsServicer):
         return messages.ListEventsResponse(
             events=await self._with_causes(kept), omitted=len(rows) - len(kept)
         )
-
-    def _add_nodes(self, response: messages.ListProgramsResponse) -> None:
-        for node in self._store.view().nodes.find():
-            name = node.description.hostname or node.id
-            if nodes.is_down(node):
-                response.down_hosts.extend(() if nodes.is_drained(node) else [name])
-            elif not all(kind.is_warning for kind in node_problems.of(node)):
-                response.degraded_hosts.append(name)
 
     def _visible(self, context: Any) -> list[api.Service]:
         """Return the caller's services, so that no error can name another stack's."""
@@ -162,9 +156,9 @@ class ProgramsApi(ProgramsServicer):
     async def _add_past(self, result: messages.Program.Details, selection: _Selection) -> None:
         summary, replica = selection
         rows = events.read(self._store.view(), summary.service, replica.task if replica else None)
-        failed = [row for row in rows if row.category is Category.FAILURE][-_MAX_EXITS:]
+        ended = events.newest([row for row in rows if row.is_exit], _MAX_EXITS)
         exits, output = await asyncio.gather(
-            self._with_causes(failed), self._nodes.output(selection.tasks)
+            self._with_causes(ended), self._nodes.output(selection.tasks)
         )
         result.exits.extend(exits)
         result.output.extend(output)
@@ -179,6 +173,21 @@ class ProgramsApi(ProgramsServicer):
         for task_id, cause in (await self._nodes.causes(ended)).items():
             ended[task_id].said = cause
         return [row.event for row in rows]
+
+
+def _list_tasks(selected: Iterable[_Selection]) -> Iterator[api.Task]:
+    return (task for selection in selected for task in selection.tasks)
+
+
+def _on_node(summary: Summary, node_id: str) -> Iterator[ServiceState]:
+    """Yield the state of a service with the counts of one node, if it belongs there."""
+    request = ListStatesRequest(node_id=node_id, max_replicas=services.MAX_TASKS)
+    for state in select([summary], request):
+        if not is_tied(summary, node_id):
+            local = [item for item in summary.replicas if item.slot.node_id == node_id]
+            state.running = sum(item.is_serving for item in local)
+            state.desired = sum(bool(item.slot.active) or item.has_problem for item in local)
+        yield state
 
 
 def _find_replica(summary: Summary, match: Match) -> Replica | None:
