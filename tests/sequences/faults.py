@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from tests.sequences import application
+from tests.sequences.alerts import OUTAGE
 from tests.sequences.model import Node, World
 from tests.sequences.moments import Progress
 from tests.sequences.processes import Process
@@ -39,6 +40,8 @@ class Fault:
     nodes: Sequence[Node] = (Node.BACKGROUND, Node.FOREGROUND)
     during_commands: bool = True
     between_commands: bool = True
+    is_planned: bool = False
+    """Whether an operator causes it on purpose, so that it must raise no alarm."""
 
 
 def _end(progress: Progress, processes: Collection[Process], number: int = signal.SIGKILL) -> None:
@@ -62,12 +65,20 @@ def _kill_parent(progress: Progress, node: Node) -> None:
 
 
 def _kill_supervisord(progress: Progress, node: Node) -> None:
+    if progress.settled():
+        progress.expected_alerts.add(OUTAGE)
     _end_part(progress, r"supervisor\.supervisord")
     if node is Node.BACKGROUND:
         progress.server.succeed("swarmd start")
 
 
 def _cut_power(progress: Progress, node: Node) -> None:
+    if node is not Node.STOPPED or progress.settled():
+        progress.expected_alerts.add(OUTAGE)
+    _boot_again(progress)
+
+
+def _boot_again(progress: Progress) -> None:
     progress.server.host.power_off()
     progress.server.host.boot()
     progress.server.succeed("swarmd start")
@@ -77,7 +88,7 @@ def _reboot(progress: Progress, node: Node) -> None:
     progress.server.succeed("swarmd stop --tasks")
     if progress.server.programs:
         raise ViolationError("a program outlives `swarmd stop --tasks`")
-    _cut_power(progress, node)
+    _boot_again(progress)
 
 
 def _crash(progress: Progress, node: Node) -> None:
@@ -86,7 +97,10 @@ def _crash(progress: Progress, node: Node) -> None:
     stopping = {child.replica for child in server.find(application.STOPPING_CHILD)}
     started = progress.started() & server.programs
     victims = started or {each for each in server.programs if each.replica in stopping}
-    _end(progress, sorted(victims, key=lambda program: program.replica)[:1])
+    victims = sorted(victims, key=lambda program: program.replica)[:1]
+    if started:  # A job's retry is no outage.
+        progress.expected_alerts.update({each.replica.name for each in victims} - {"migrate"})
+    _end(progress, victims)
 
 
 def _outage(progress: Progress, node: Node) -> None:
@@ -105,13 +119,15 @@ def _client_fault(number: int) -> Fault:
     def inject(progress: Progress, node: Node) -> None:
         _end(progress, progress.clients(), number)
 
-    return Fault(inject, Harm.CLIENT, between_commands=False)
+    return Fault(inject, Harm.CLIENT, between_commands=False, is_planned=True)
 
 
 def _program_fault(target: str) -> Fault:
     def inject(progress: Progress, node: Node) -> None:
         programs = progress.server.programs
-        _end(progress, [each for each in programs if each.replica.belongs_to(target)])
+        victims = [each for each in programs if each.replica.belongs_to(target)]
+        progress.expected_alerts.update(each.replica.name for each in victims)
+        _end(progress, victims)
 
     def effect(world: World) -> World:
         if world.node is Node.STOPPED:
@@ -132,6 +148,7 @@ FAULTS: Final = {
         Harm.NONE,
         nodes=[Node.BACKGROUND],
         between_commands=False,
+        is_planned=True,
     ),
     "ctrl-c": Fault(
         lambda progress, _: _end_part(progress, _PARENT, signal.SIGINT),
@@ -139,9 +156,10 @@ FAULTS: Final = {
         lambda world: world.with_node(Node.STOPPED),
         nodes=[Node.FOREGROUND],
         during_commands=False,
+        is_planned=True,
     ),
     "supervisord": Fault(_kill_supervisord, Harm.HOST),
-    "reboot": Fault(_reboot, Harm.HOST, _started, nodes=tuple(Node)),
+    "reboot": Fault(_reboot, Harm.HOST, _started, nodes=tuple(Node), is_planned=True),
     "power": Fault(_cut_power, Harm.HOST, _started, nodes=tuple(Node)),
     "crash": Fault(_crash, Harm.PROGRAM, between_commands=False),
     "outage": Fault(_outage, Harm.PROGRAM, between_commands=False),

@@ -118,23 +118,26 @@ class Judge:
         status = server.run("swarmd status --check")
         if server.programs != programs:
             raise _UnsettledError("the processes keep changing")
-        if not (confirmed := [world for world in worlds if _agrees(status, world)]):
+        if not (confirmed := [world for world in worlds if _agrees(status, world, server)]):
             running = describe(_replicas(programs))
             raise _UnsettledError(f"status disagrees\nrunning: {running}\n{status}")
         return confirmed
 
 
-def _agrees(status: Command, world: World) -> bool:
+def _agrees(status: Command, world: World, server: Server) -> bool:
     rows = {name: (state, int(up or 0)) for name, state, up in _ROW.findall(status.output)}
     counts = Counter({name: up for name, (_, up) in rows.items()})
     if counts != Counter(replica.name for replica in world.running()):
         return False
     if world.node is Node.STOPPED:
         return status.status == 3
+    loops = {
+        name for name, (state, _) in rows.items() if state == "failing" and server.may_loop(name)
+    }
     return (
-        status.status == 0
+        status.status == (4 if loops else 0)
         and rows.keys() == world.services.keys()
-        and all(state in _states(world, name) for name, (state, _) in rows.items())
+        and all(name in loops or state in _states(world, name) for name, (state, _) in rows.items())
     )
 
 

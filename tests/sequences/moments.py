@@ -15,6 +15,8 @@ class Progress:
     def __init__(self, server: Server, line: str = "", target: str = "") -> None:
         self.server = server
         self.before = server.programs
+        self.expected_alerts: set[str] = set()
+        """The events or programs of which the step's fault must cause an alert."""
         self._line = line
         self._target = target
         self._started: set[Process] = set()
@@ -30,6 +32,13 @@ class Progress:
             if not self._target or program.replica.belongs_to(self._target)
         }
         return self._started
+
+    def settled(self) -> set[Process]:
+        """Return the programs that the command neither starts nor stops."""
+        programs = self.before & self.server.programs
+        if not self._line:
+            return programs
+        return {each for each in programs if not each.replica.belongs_to(self._target or "shop")}
 
     def has_replaced_service(self) -> bool:
         remaining = {program.replica.name for program in self.before & self.server.programs}

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from tests.sequences import application
+from tests.sequences.alerts import Alerts
 from tests.sequences.faults import Harm
 from tests.sequences.host import Command
 from tests.sequences.judge import Judge
@@ -21,6 +22,7 @@ class Player:
         """How many commands ended before the moment at which they were to be interrupted."""
         self._server = server
         self._judge = Judge(server)
+        self._alerts = Alerts(server)
         self._follows_failure = False
 
     def can_play(self, text: str) -> bool:
@@ -33,7 +35,8 @@ class Player:
         step = Step.parse(text, self.worlds[0], len(self.steps))
         before = self._server.programs
         self._judge.check_processes(self.worlds, "the processes changed between two steps")
-        commands = self._execute(step)
+        known_alerts = len(self._alerts.read())
+        commands, expected_alerts = self._execute(step)
         if not commands:
             worlds = [step.apply(world) for world in self.worlds]
         elif len(commands) == 1:
@@ -51,17 +54,24 @@ class Player:
         self._judge.check_bystanders(step, before)
         self._judge.check_migrations(step)
         self._judge.check_data()
+        has_defect = any(call.operation.defect for call in step.calls)
+        self._alerts.check(
+            known_alerts,
+            expected_alerts,
+            is_planned=not has_defect and (step.fault is None or step.fault.is_planned),
+            can_send=self.worlds[0].node is not Node.STOPPED,
+        )
 
-    def _execute(self, step: Step) -> list[Command]:
-        """Run the commands, inject the fault, and return the commands that have an exit status."""
+    def _execute(self, step: Step) -> tuple[list[Command], set[str]]:
+        """Run a step. Return the commands that have an exit status, and the expected alerts."""
         server, node = self._server, self.worlds[0].node
         if not step.calls:
-            step.fault.inject(Progress(server), node)
-            return []
+            step.fault.inject(progress := Progress(server), node)
+            return [], progress.expected_alerts
         call, *others = step.calls
         command = self._start(call)
         if command.line == FOREGROUND:
-            return []
+            return [], set()
         progress = Progress(server, command.line, call.args.target)
         if step.moment:
             has_come = MOMENTS[step.moment]
@@ -70,7 +80,8 @@ class Player:
                 self.missed_moments += 1
         if step.fault:
             step.fault.inject(progress, node)
-        return [server.finish(each) for each in [command, *map(self._start, others)]]
+        commands = [server.finish(each) for each in [command, *map(self._start, others)]]
+        return commands, progress.expected_alerts
 
     def _start(self, call: Call) -> Command:
         host = self._server.host

@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.sequences import application
+from tests.sequences import alerts, application
 from tests.sequences.host import Host
 from tests.sequences.plans import Plan
 from tests.sequences.player import Player
@@ -94,6 +94,7 @@ class Runner:
             case = cases.popleft()
             if not player.steps:
                 server.succeed("swarmd start")
+                alerts.enable(server)
             for step in case(player):
                 start = time.monotonic()
                 player.play(step)

@@ -2,6 +2,7 @@
 
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
@@ -11,6 +12,7 @@ from tests.sequences.model import Replica, describe
 from tests.sequences.processes import Process, matching, scan
 
 _POLL_SECONDS: Final = 0.1
+_LOOP_CRASHES: Final = 3
 
 
 class ViolationError(Exception):
@@ -29,7 +31,13 @@ class Server:
         self.programs: set[Process] = set()
         self.seen: set[Replica] = set()
         """Every replica that has run, with each of its releases."""
+        self.kills: Counter[str] = Counter()
+        """How often a fault has killed each program."""
         self._cancelled = cancelled
+
+    def may_loop(self, name: str) -> bool:
+        """Return whether the faults may have given a program a crash loop, which takes minutes."""
+        return self.kills[name] >= _LOOP_CRASHES
 
     def find(self, pattern: str) -> set[Process]:
         return matching(self.processes, pattern)

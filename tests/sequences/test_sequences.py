@@ -54,8 +54,9 @@ def test_seeds():
     [
         ("create bot; node-stop; node-run", "two copies at once"),
         ("first-deploy; deploy-unhealthy web !reboot @started", "wrong processes"),
+        ("create bot; !power", "a failure caused no alert"),
     ],
-    ids=["doubled-program", "no-rollback-after-reboot"],
+    ids=["doubled-program", "no-rollback-after-reboot", "silent-power-cut"],
 )
 def test_known_fault_is_detected(steps, violation):
     runner = Runner(release="0.6.0", timeout=60, keeps_failed_hosts=False)

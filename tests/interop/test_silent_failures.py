@@ -1,0 +1,94 @@
+"""Programs whose main process keeps running, or keeps returning, although they do not work."""
+
+import contextlib
+import json
+import os
+import signal
+import sys
+
+import psutil
+import pytest
+
+from swarmd.state.state_dir import StateDir
+from tests.interop.docker_hosts import DockerBackedNode, docker_host
+from tests.interop.net_nodes import ctl
+from tests.support.cluster import wait
+from tests.support.networks import lan
+
+pytestmark = [pytest.mark.interop, pytest.mark.timeout(400)]
+
+WRAPPER = "trap exit TERM; busybox httpd -f -p {} & sleep 999 & wait"
+FILL = "trap exit TERM; cat /dev/zero >/tmp/file; sleep 999 & wait"
+GROW = "import time; data = b'x' * (40 << 20); time.sleep(999)"
+SERVICES = {
+    "process": ("-p8001:8001", "host", "sh", "-c", WRAPPER.format(8001)),
+    "container": ("-p8002:8002", "busybox", "sh", "-c", WRAPPER.format(8002)),
+    "unused-port": ("-p8003:8003", "host", "sleep", "999"),
+    "sandbox": ("--sandbox", "--mount=type=tmpfs,dst=/tmp,tmpfs-size=2m", "host", "sh", "-c", FILL),
+    "tmpfs": ("--mount=type=tmpfs,dst=/tmp,tmpfs-size=2m", "busybox", "sh", "-c", FILL),
+    "leak": ("--restart-memory=20M", "host", sys.executable, "-Sc", GROW),
+    "recycles": ("--min-uptime=1s", "host", "sh", "-c", "printf '\\033[32mok\\033[0m\\n'; sleep 9"),
+}
+ALERTS = 'echo "$SWARMD_ALERT_SERVICE $SWARMD_ALERT_EVENT" >>{}'
+
+
+@pytest.fixture
+def node():
+    with lan() as net, docker_host(net) as engine, DockerBackedNode(engine) as node:
+        node.environment["DOCKER_SERVICE_PREFER_OFFLINE_IMAGE"] = "1"  # contact no registry
+        node.run()
+        yield node
+
+
+def problems(node):
+    programs = json.loads(node.ctl("status", "--json").stdout)["programs"]
+    return {item["name"]: item["reason"] for item in programs if item["has_problem"]}
+
+
+def servers(node):
+    """Return the web servers behind the wrappers."""
+    found = []
+    for task in node.tasks():
+        with contextlib.suppress(psutil.Error):
+            pid = task.status.container.pid
+            children = psutil.Process(pid).children() if pid else ()
+            found += [child for child in children if "httpd" in child.cmdline()]
+    return found
+
+
+def test_silent_failures_are_problems_until_they_are_repaired(node):
+    """The cases share a node, because each mostly waits."""
+    log = node.root / "alerts"
+    log.touch()
+    ctl(node, "cluster", "update", f"--alert-command={ALERTS.format(log)}")
+    for name, arguments in SERVICES.items():
+        ctl(node, "service", "create", "-d", f"--name={name}", "--update-monitor=1s", *arguments)
+    task_files = StateDir(node.state_dir).volatile.tasks
+    wait(lambda: len(list(task_files.glob("*/opened-ports*"))) == 2, "the listeners")
+    wrappers = {server.ppid() for server in servers(node)}
+    for server in servers(node):
+        server.kill()
+    os.kill(node.worker_pid("agent"), signal.SIGKILL)
+
+    expected = {"process", "container", "sandbox", "tmpfs", "leak"}
+    wait(lambda: expected <= problems(node).keys(), "the problems", 120)
+    found = problems(node)
+    assert found.keys() == expected
+    assert found["process"].startswith("stopped listening on port 8001")
+    assert found["sandbox"].startswith("temporary directory /tmp is full")
+    assert all(map(psutil.pid_exists, wrappers)), "nothing is restarted"
+    assert node.swarmd("status", "--check").returncode == 4
+    assert "it exceeded its memory threshold" in node.ctl("status", "leak").stdout
+    screen = node.ctl("status", "recycles").stdout
+    assert ("Exits" in screen, "exit 0" in screen, "| ok\n" in screen) == (True, True, True)
+    alerted = {f"{name} service.down" for name in expected}
+    wait(lambda: alerted <= set(log.read_text().splitlines()), "the alerts", 120)
+    assert "recycles" not in log.read_text()
+
+    ctl(node, "restart", "process")
+    ctl(node, "restart", "container.1")
+    ctl(node, "service", "update", "--restart-memory=200M", "leak")
+    for task in node.tasks():
+        if task.service_annotations.name in ("sandbox", "tmpfs"):
+            os.truncate(f"/proc/{task.status.container.pid}/root/tmp/file", 0)
+    wait(lambda: not problems(node), "the recovery", 60)
