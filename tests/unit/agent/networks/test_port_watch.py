@@ -7,7 +7,7 @@ from swarmd import api
 from swarmd.concurrency import Watched, background
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
-from tests.unit.agent.tasks.test_local_restarts import virtual_time
+from tests.support.virtual_time import virtual_time
 from workers.agent.networks.ingress.listeners import Listener
 from workers.agent.networks.ingress.port_watch import PortWatch
 from workers.agent.networks.view import RoutingView

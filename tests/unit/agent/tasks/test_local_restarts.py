@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import functools
 from pathlib import Path
 from random import Random
 
@@ -15,6 +14,7 @@ from swarmd.state.task_dirs import TaskDirs
 from tests.fakes.dispatcher import Type, change
 from tests.fakes.executor import FakeExecutor, TaskBehaviour
 from tests.support import builders
+from tests.support.virtual_time import virtual_time
 from workers.agent.executors.choose import Engines
 from workers.agent.executors.errors import RejectedError, TemporaryError
 from workers.agent.node_shutdown import stop_in_order
@@ -25,20 +25,9 @@ from workers.agent.tasks.config_cache import ConfigCache
 from workers.agent.tasks.task_db import TaskDb
 from workers.agent.tasks.task_set import TaskSet
 from workers.simulation.clock import SimulatedClock
-from workers.simulation.loop import VirtualLoop
 
 State = api.TaskState
 Policy = api.RestartPolicy
-
-
-def virtual_time(test):
-    """Run an async test on a loop in which sleeping takes no real time."""
-
-    @functools.wraps(test)
-    def run(**arguments):
-        VirtualLoop().run(test(**arguments))
-
-    return run
 
 
 class Node:

@@ -9,7 +9,8 @@ from swarmd.api import tasks, times
 from swarmd.concurrency import background
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs, mark_shutdown
-from tests.unit.agent.tasks.test_local_restarts import make_task, virtual_time
+from tests.support import builders
+from tests.support.virtual_time import virtual_time
 from workers.agent.tasks.boots import Boot
 from workers.agent.tasks.outages import Outages
 from workers.simulation.clock import SimulatedClock
@@ -32,7 +33,7 @@ class Host:
         self.boot, self.dead = Boot("1"), set()
 
     def running(self, name="web"):
-        task = make_task(name)
+        task = builders.task(service_id=name)
         task.status.state, task.status.container.pid = api.TaskState.RUNNING, 7
         task.status.timestamp.CopyFrom(times.timestamp(self.clock.now()))
         task.status.CopyFrom(self.boot.stamp(task.status))

@@ -90,3 +90,15 @@ class Cluster:
             task = await self.store.update(partial(replace, task.id, builders.task(service)))
         await self.report(task, State.RUNNING)
         await self.run_for(uptime)
+
+
+async def new_service(cluster: Cluster, **arguments) -> api.Service:
+    service = builders.service("web", **arguments)
+    await add(cluster.store, service)
+    return service
+
+
+async def new_node(cluster: Cluster) -> api.Node:
+    node = builders.node()
+    await add(cluster.store, node)
+    return node

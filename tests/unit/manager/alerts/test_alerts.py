@@ -2,7 +2,6 @@
 
 import itertools
 import json
-from collections.abc import AsyncIterator
 from functools import partial
 from random import Random
 
@@ -18,39 +17,13 @@ from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.api.releases import canaries
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.store import MemoryBackend, Store
-from tests.fakes.clock import FakeClock
 from tests.support import builders
 from tests.support.store_helpers import add, edit
-from tests.unit.manager.alerts.cluster import Cluster
+from tests.unit.manager.alerts.cluster import Cluster, new_node, new_service
 from workers.manager.alerts import delivery, grouping, targets
 from workers.manager.alerts.detection import Observation
 
 State, NodeState, Update = api.TaskState, api.NodeStatus.State, api.UpdateStatus.UpdateState
-
-
-@pytest.fixture
-async def cluster(monkeypatch) -> AsyncIterator[Cluster]:
-    clock = FakeClock()
-    async with Store(MemoryBackend(), clock) as store:
-        cluster = Cluster(store, clock)
-        monkeypatch.setitem(targets.SENDERS, "webhook", cluster.post)
-        await cluster.configure(alert_webhook="http://127.0.0.1/")
-        await cluster.elect()
-        yield cluster
-        await cluster.depose()
-
-
-async def new_service(cluster: Cluster, **arguments) -> api.Service:
-    service = builders.service("web", **arguments)
-    await add(cluster.store, service)
-    return service
-
-
-async def new_node(cluster: Cluster) -> api.Node:
-    node = builders.node()
-    await add(cluster.store, node)
-    return node
 
 
 async def test_two_failures_are_not_a_crash_loop(cluster):

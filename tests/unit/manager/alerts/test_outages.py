@@ -11,11 +11,9 @@ from swarmd.api.protos.proxy_pb2 import Domain
 from swarmd.rpc import rolls
 from tests.support import builders
 from tests.support.store_helpers import add, edit
-from tests.unit.manager.alerts.cluster import State
-from tests.unit.manager.alerts.test_alerts import cluster, new_node, new_service  # noqa: F401
+from tests.unit.manager.alerts.cluster import State, new_node, new_service
 from workers.manager import abandoned_rolls
 
-# ruff: noqa: F811 - the fixture is imported
 SHUT_DOWN = {"state": "DOWN", "message": "node was shut down"}
 
 
