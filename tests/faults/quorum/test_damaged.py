@@ -55,6 +55,10 @@ def test_damaged_file_is_reported_until_it_is_restored(three, name, damage, expe
         process = node.spawn()
         wait(lambda: re.search(expected, node.report.get("obstacle", "")), "the reason")
         assert pids == node.task_processes().keys()
+        other = next(other for other in three.nodes if other is not node)
+        verdict = re.compile(r"^manager \S+( \S+)? is unreachable")
+        wait(lambda: verdict.match(other.swarmd("status").stdout), "the verdict")
+        assert 4 == other.swarmd("status", "--check").returncode
     finally:
         path.write_bytes(original)
     three.wait_healthy()

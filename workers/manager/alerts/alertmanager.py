@@ -25,6 +25,7 @@ _LASTING: Final[dict[str, dict[str, str]]] = {
     detection.HEALTH: {"alertname": "SwarmdServiceFailing", "severity": "critical"},
     "node": {"alertname": "SwarmdNodeDown"},
     "rescheduling": {"alertname": "SwarmdReschedulingPaused", "severity": "critical"},
+    detection.MANAGER_PROBLEM: {"alertname": "SwarmdNodeProblem", "kind": "manager"},
     "roll": {"alertname": "SwarmdRollAbandoned", "severity": "warning"},
 } | {
     f"{detection.PROBLEM}{kind}": {

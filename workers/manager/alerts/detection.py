@@ -23,10 +23,11 @@ HEALTH: Final = "service"
 """The name of the topic for the state of a service."""
 PROBLEM: Final = "problem-"
 """The prefix of the names of the topics for node problems."""
+MANAGER_PROBLEM: Final = f"{PROBLEM}manager"
 DOMAIN: Final = "domain-"
 """The prefix of the names of the topics for certificates."""
 AGENT_SECONDS: Final = 40.0
-"""How long a node may wait for its agent without an alert."""
+"""How long a node may wait for its agent or manager without an alert."""
 _NO_AGENT: Final = "its agent is not running, so nothing restarts its programs; see `swarmd status`"
 _REMINDER_DAYS: Final = 7
 _MAX_MESSAGE_CHARS: Final = 500
@@ -152,6 +153,17 @@ def missing_agent(node: api.Node) -> Observation:
     """Return the problem of a node that has waited too long. It ends once the node is ready."""
     name = node.description.hostname or node.id
     return _node_problem(node.id, name, ProblemKind.PROCESSES, _NO_AGENT)
+
+
+def observe_manager(node: api.Node, *, is_absent: bool) -> Observation:
+    """Return the alert for a manager that stays out of the quorum, or the end of that."""
+    name = node.description.hostname or node.id
+    topic, alert = f"{MANAGER_PROBLEM}/{node.id}", Alert(node_id=node.id, node_name=name)
+    if not is_absent:
+        text = f"node {name} no longer has a manager problem"
+        return observation(topic, RESOLVED, alert, "node.problem-resolved", text)
+    text = f"node {name} is degraded: its manager is unreachable; see `swarmd status` on that host"
+    return observation(topic, "active", alert, "node.degraded", text)
 
 
 def _node_problem(node_id: str, name: str, kind: ProblemKind, message: str) -> Observation:

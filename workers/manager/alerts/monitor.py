@@ -9,7 +9,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import times
+from swarmd.api import nodes, times
 from swarmd.api.lifecycle import restarts
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.governor_pb2 import Breaker
@@ -25,7 +25,7 @@ from swarmd.concurrency import first_of, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Committed, Deleted, Event, Select, Store, Updated, Watcher, WriteTx
-from workers.manager import abandoned_rolls, cluster_settings
+from workers.manager import abandoned_rolls, cluster_settings, manager_status
 from workers.manager.alerts import delivery, detection, grouping, outages
 from workers.manager.alerts.detection import Observation
 from workers.manager.guard import Guard, SkippedError
@@ -57,6 +57,7 @@ class AlertMonitor:
         self._rechecks = Deadlines()
         self._awaited_agents = Deadlines()
         self._awaited_nodes = Deadlines()
+        self._awaited_managers = Deadlines()
         self._rolls = Deadlines()
 
     async def run(self) -> None:
@@ -159,10 +160,14 @@ class AlertMonitor:
         since = delivery.enabled_at(tx, self._clock.now())
         self._observe(detection.observe_node(tx, node))
         self._observe(detection.observe_outages(tx, node, since, old))
+        is_absent = manager_status.is_absent(node)
+        if nodes.is_ready(node) and not is_absent:
+            self._observe([detection.observe_manager(node, is_absent=False)])
         # These times count from this leader's own start, because none may have run before it.
         for deadlines, is_awaited, seconds in (
             (self._awaited_agents, detection.awaits_agent(node), detection.AGENT_SECONDS),
             (self._awaited_nodes, detection.is_down_as_planned(node), STALL_SECONDS),
+            (self._awaited_managers, is_absent, detection.AGENT_SECONDS),
         ):
             if not is_awaited:
                 deadlines.set(node.id, None)
@@ -184,6 +189,9 @@ class AlertMonitor:
         for node in map(tx.nodes.get, self._awaited_nodes.take(now)):
             if node and detection.is_down_as_planned(node):
                 self._observe([detection.missing_node(node)])
+        for node in map(tx.nodes.get, self._awaited_managers.take(now)):
+            if node and manager_status.is_absent(node):
+                self._observe([detection.observe_manager(node, is_absent=True)])
         if self._rolls.take(now) and (roll := abandoned_rolls.find(tx)):
             self._observe([detection.observe_roll(roll)])
 
@@ -210,7 +218,13 @@ class AlertMonitor:
                 await self._clock.sleep(_RETRY_SECONDS)
                 self._scan()
             await self._clock.sleep(min(pause, _RETRY_SECONDS))
-            timers = (self._rechecks, self._awaited_agents, self._awaited_nodes, self._rolls)
+            timers = (
+                self._rechecks,
+                self._awaited_agents,
+                self._awaited_nodes,
+                self._awaited_managers,
+                self._rolls,
+            )
             first = min(filter(None, (deadlines.first for deadlines in timers)), default=None)
             seconds = None if first is None else max(0.0, first - self._clock.monotonic())
             if any(topic.unsent for topic in self._store.view().alerts.find()):
@@ -308,6 +322,7 @@ def _changes_node_state(event: Any) -> bool:
         isinstance(event, Deleted)
         or event.object.status != event.old.status
         or event.object.spec != event.old.spec
+        or manager_status.is_absent(event.object) != manager_status.is_absent(event.old)
         or event.object.description.outages != event.old.description.outages
         or node_problems.of(event.object).keys() != node_problems.of(event.old).keys()
     )

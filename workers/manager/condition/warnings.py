@@ -50,6 +50,7 @@ class ClusterState:
     faults: Sequence[Fault] = ()
     uploads_at_risk: Sequence[UploadStatus] = ()
     roll: UnfinishedRoll | None = None
+    absent_managers: Sequence[str] = ()
 
 
 def build_warnings(state: ClusterState, now: float) -> Sequence[WarningMessage]:
@@ -65,6 +66,10 @@ def build_warnings(state: ClusterState, now: float) -> Sequence[WarningMessage]:
             is_problem=state.roll.holds_node,
         )
         warnings.insert(0, roll)
+    for name in state.absent_managers:
+        sentence = f"manager {name} is unreachable; to find the cause, run on that host"
+        absent = WarningMessage(sentence=sentence, command="swarmd status", is_problem=True)
+        warnings.insert(0, absent)
     return warnings
 
 

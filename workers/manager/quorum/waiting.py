@@ -28,7 +28,7 @@ from swarmd.state.state_dir import StateDir
 from swarmd.store.etcd import EtcdClient, local_copy
 from swarmd.store.rows import decode_row
 from workers.manager.addresses import AdvertiseAddress
-from workers.manager.apis.health import HealthServicer
+from workers.manager.apis.health import RAFT, HealthServicer
 from workers.manager.quorum.addresses import AddressBook, AddressExchange
 from workers.manager.quorum.joining import check_membership
 from workers.manager.quorum.outage import OutageMonitor
@@ -89,8 +89,10 @@ class StandbyServer:
 
     async def __aenter__(self) -> Self:
         certificates = await asyncio.to_thread(NodeCertificates.load, self._state_dir)
+        health = HealthServicer()
+        health.set(RAFT, serving=False)
         server = make_server(
-            [QuorumServicer(self._book), HealthServicer(), LocalStore(self._state_dir)],
+            [QuorumServicer(self._book), health, LocalStore(self._state_dir)],
             Authorizer(certificates.identity),
             certificates=certificates,
             clock=self._clock,

@@ -213,3 +213,24 @@ async def test_roll_names_the_node_that_it_holds(cluster):
     found = abandoned_rolls.find(cluster.store.view())
     assert found.description == "a roll has stopped after 1 node, and left web2 paused"
     assert found.holds_node
+
+
+async def test_manager_that_stays_out_of_the_quorum_is_degraded(cluster):
+    async def report(reachability, seconds):
+        def change(node):
+            node.role = node.spec.desired_role = api.NodeRole.MANAGER
+            node.manager_status.CopyFrom(api.ManagerStatus(addr="a:1", reachability=reachability))
+
+        await edit(cluster.store, node, change)
+        await cluster.run_for(seconds, steps=10)
+
+    node = await new_node(cluster)
+    await report("UNREACHABLE", 30)
+    await report("REACHABLE", 30)
+    assert cluster.sent == []
+    await report("UNREACHABLE", 50)
+    await report("REACHABLE", 1)
+    assert severities(cluster) == [
+        ("node.degraded", "critical"),
+        ("node.problem-resolved", "critical"),
+    ]
