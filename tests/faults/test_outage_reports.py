@@ -104,5 +104,6 @@ def test_planned_stop_is_no_outage(node, receiver, stops_node_first):
     event_age(node, "bot", "stopped .*its server was shut down", time.time())
     wait(lambda: "bot: running" in node.swarmd("status", "bot").stdout, "its state")
     assert "restart" not in node.swarmd("status", "bot").stdout
+    assert "pending" not in node.swarmd("explain", "bot").stdout
     assert '"outages": []' in (node.state_dir / "worker/outages-v1.json").read_text()
     assert "critical" not in [alert["severity"] for alert in receiver.accepted]

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from swarmd import api
-from swarmd.api import conditions, services, tasks, times
+from swarmd.api import conditions, nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition, UpdateCondition
 from swarmd.api.display import unclean_stops
 from swarmd.api.display.words import counted
@@ -15,6 +15,7 @@ from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import moves, stopping
 from swarmd.api.releases import revisions
 from swarmd.api.replicas import failures
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import Event, ReadTx, Updated, by
 from workers.manager import local_exits
 from workers.manager.journal import task_notes
@@ -51,7 +52,7 @@ def describe(event: Event, tx: ReadTx) -> Iterator[Note]:
             at = times.seconds(new.status.timestamp)
             if tasks.is_running(old) and new.status.local_exits == old.status.local_exits:
                 uptime = at - times.seconds(old.status.timestamp)
-        for happening in (*_of_status(new, old), *_of_decision(new, old, tx)):
+        for happening in (*_of_status(new, old, tx), *_of_decision(new, old, tx)):
             yield _task_note(new, happening, at, uptime)
 
 
@@ -84,7 +85,7 @@ def _is_impaired(status: api.TaskStatus) -> bool:
     )
 
 
-def _of_status(new: api.Task, old: api.Task) -> Iterator[_Happening]:
+def _of_status(new: api.Task, old: api.Task, tx: ReadTx) -> Iterator[_Happening]:
     if reason := unclean_stops.reason(new, old):
         yield Category.CHANGE, "killed", reason
     elif tasks.is_terminal(new) and not tasks.is_terminal(old):
@@ -95,7 +96,9 @@ def _of_status(new: api.Task, old: api.Task) -> Iterator[_Happening]:
     elif _is_impaired(old.status) and tasks.is_serving(new) and not _is_impaired(new.status):
         yield Category.CHANGE, "healthy", ""
     elif moves.is_unschedulable(new) and new.status.err != old.status.err:
-        yield Category.CHANGE, "pending", new.status.err
+        previous = tx.nodes.get(TaskLabel.PREVIOUS_NODE.read(new))
+        if not (previous and nodes.announced_shutdown(previous)):  # It starts again at the boot.
+            yield Category.CHANGE, "pending", new.status.err
 
 
 def _describe_exit(task: api.Task) -> _Happening:
