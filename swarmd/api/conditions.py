@@ -104,7 +104,9 @@ class TaskCondition(_Condition):
     """The task keeps running, and accepts only direct connections from its own host."""
     PORT_CONFLICT = "err", "port conflict: {}"
     """The task keeps running, but another program gets the clients of one of its ports."""
-    NOT_LISTENING = "err", "stopped listening on port {}, although its process still runs"
+    NOT_LISTENING = "err", "not listening on port {}, although its process is running"
+    AWAITS_LISTENER = "err", "not listening on port {} yet"
+    """An earlier run of the replica has listened, so this one is expected to."""
     TEMPORARY_FULL = (
         "err",
         "temporary directory {} is full: delete files, or bind a directory there",

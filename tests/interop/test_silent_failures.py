@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import signal
+import subprocess
 import sys
 
 import psutil
@@ -74,7 +75,7 @@ def test_silent_failures_are_problems_until_they_are_repaired(node):
     wait(lambda: expected <= problems(node).keys(), "the problems", 120)
     found = problems(node)
     assert found.keys() == expected
-    assert found["process"].startswith("stopped listening on port 8001")
+    assert found["process"].startswith("not listening on port 8001")
     assert found["sandbox"].startswith("temporary directory /tmp is full")
     assert all(map(psutil.pid_exists, wrappers)), "nothing is restarted"
     assert node.swarmd("status", "--check").returncode == 4
@@ -92,3 +93,30 @@ def test_silent_failures_are_problems_until_they_are_repaired(node):
         if task.service_annotations.name in ("sandbox", "tmpfs"):
             os.truncate(f"/proc/{task.status.container.pid}/root/tmp/file", 0)
     wait(lambda: not problems(node), "the recovery", 60)
+
+
+def test_replacement_that_never_listens_fails_its_command(node):
+    """The first service keeps its old task. The second has none left, and is a problem."""
+    (page := node.root / "site").mkdir()
+    script = f"trap exit TERM; busybox httpd -f -h {page} -p $PORT & sleep 999 & wait"
+    for order, port in (("start-first", 8001), ("stop-first", 8002)):
+        flags = (f"--name={order}", f"--update-order={order}", f"-p{port}:80", "--auto-port")
+        ctl(node, "service", "create", "--update-monitor=1s", *flags, "host", "sh", "-c", script)
+    wait(lambda: all(task.status.listen_seconds for task in node.tasks()), "the listeners")
+    before = set(servers(node))
+    page.rmdir()
+    commands = [
+        (*node.argv("restart"), "stop-first"),
+        (sys.executable, "-m", "swarmd.ctl", "service", "update", "--env-add=V=2", "start-first"),
+    ]
+    options = {"env": node.environment, "stderr": subprocess.PIPE, "text": True}
+    for process in [subprocess.Popen(command, **options) for command in commands]:
+        error = process.communicate()[1]
+        assert (process.returncode, "not listening on port" in error) == (1, True), error
+    assert problems(node)["stop-first"].startswith("not listening on port")
+    (survivor,) = servers(node)
+    assert survivor in before
+
+    page.mkdir()
+    ctl(node, "restart", "stop-first")
+    assert "stop-first" not in problems(node)

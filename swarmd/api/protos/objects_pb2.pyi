@@ -804,9 +804,12 @@ class Task(_message.Message):
         FIRST_FAILURE_FIELD_NUMBER: _builtins.int
         SHORT_RUNS_FIELD_NUMBER: _builtins.int
         MEMORY_RESTARTS_FIELD_NUMBER: _builtins.int
+        LISTEN_SECONDS_FIELD_NUMBER: _builtins.int
         restarts: _builtins.int
         short_runs: _builtins.int
         """The consecutive runs before this task that ended soon after their start."""
+        listen_seconds: _builtins.float
+        """The longest `listen_seconds` of the earlier tasks, of any release."""
         @_builtins.property
         def last_failure(self) -> Global___Task.Failure: ...
         @_builtins.property
@@ -825,10 +828,11 @@ class Task(_message.Message):
             first_failure: Global___Task.Failure | None = ...,
             short_runs: _builtins.int = ...,
             memory_restarts: _abc.Iterable[_builtins.float] | None = ...,
+            listen_seconds: _builtins.float = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _typing.Literal["first_failure", b"first_failure", "last_failure", b"last_failure"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["first_failure", b"first_failure", "last_failure", b"last_failure", "memory_restarts", b"memory_restarts", "restarts", b"restarts", "short_runs", b"short_runs"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["first_failure", b"first_failure", "last_failure", b"last_failure", "listen_seconds", b"listen_seconds", "memory_restarts", b"memory_restarts", "restarts", b"restarts", "short_runs", b"short_runs"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -2188,10 +2188,13 @@ class TaskStatus(_message.Message):
     APPLIED_BY_FIELD_NUMBER: _builtins.int
     APPLIED_AT_FIELD_NUMBER: _builtins.int
     LOCAL_EXITS_FIELD_NUMBER: _builtins.int
+    LISTEN_SECONDS_FIELD_NUMBER: _builtins.int
     state: Global___TaskState.ValueType
     message: _builtins.str
     err: _builtins.str
     applied_by: _builtins.str
+    listen_seconds: _builtins.float
+    """How long the running task took to open its first published TCP port, or 0 if it has not."""
     @_builtins.property
     def timestamp(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
@@ -2216,10 +2219,11 @@ class TaskStatus(_message.Message):
         applied_by: _builtins.str = ...,
         applied_at: _timestamp_pb2.Timestamp | None = ...,
         local_exits: _abc.Iterable[Global___TaskStatus.Exit] | None = ...,
+        listen_seconds: _builtins.float = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["applied_at", b"applied_at", "container", b"container", "port_status", b"port_status", "runtime_status", b"runtime_status", "timestamp", b"timestamp"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_at", b"applied_at", "applied_by", b"applied_by", "container", b"container", "err", b"err", "local_exits", b"local_exits", "message", b"message", "port_status", b"port_status", "runtime_status", b"runtime_status", "state", b"state", "timestamp", b"timestamp"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_at", b"applied_at", "applied_by", b"applied_by", "container", b"container", "err", b"err", "listen_seconds", b"listen_seconds", "local_exits", b"local_exits", "message", b"message", "port_status", b"port_status", "runtime_status", b"runtime_status", "state", b"state", "timestamp", b"timestamp"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_runtime_status: _TypeAlias = _typing.Literal["container"]  # noqa: Y015
     _WhichOneofArgType_runtime_status: _TypeAlias = _typing.Literal["runtime_status", b"runtime_status"]  # noqa: Y015

@@ -287,7 +287,7 @@ RULES: Final[tuple[Rule, ...]] = (
         cause=Cause.PORT_CONFLICT,
     ),
     Rule(
-        "A published TCP port has lost its listener for 30 seconds",
+        "A published TCP port has lost its listener for 30 seconds, or has not regained it in time",
         lambda r: r.is_serving and TaskCondition.NOT_LISTENING.holds(r.status),
         State.UNREACHABLE,
         cause=Cause.NOT_LISTENING,
@@ -296,6 +296,12 @@ RULES: Final[tuple[Rule, ...]] = (
         "Its private temporary directory is full",
         lambda r: r.is_serving and TaskCondition.TEMPORARY_FULL.holds(r.status),
         State.UNHEALTHY,
+    ),
+    Rule(
+        "It has started, but does not listen on a published TCP port yet, as earlier tasks did",
+        lambda r: r.is_serving and TaskCondition.AWAITS_LISTENER.holds(r.status),
+        State.STARTING,
+        cause=Cause.PORT_PENDING,
     ),
     Rule(
         "It has started, but its published port does not forward yet",

@@ -27,7 +27,8 @@ ERRORS = {
     "artifact: the setup command exited with 1": TaskCondition.SETUP_FAILED,
     "it is gone, and the task with it": TaskCondition.ENGINE_LOST,
     "the Docker Engine that ran task t": TaskCondition.LOST_WITH,
-    "stopped listening on port 80, although its process still runs": TaskCondition.NOT_LISTENING,
+    "not listening on port 80, although its process is running": TaskCondition.NOT_LISTENING,
+    "not listening on port 80 yet": TaskCondition.AWAITS_LISTENER,
     "temporary directory /tmp is full: delete files, or bind a directory there": (
         TaskCondition.TEMPORARY_FULL
     ),

@@ -15,7 +15,8 @@ NOW = 1_700_000_000
 S, Update = api.TaskState, api.UpdateStatus
 EXIT = "task: non-zero exit (3)"
 TAKEN = "port conflict: nginx (process 7) listens on published port 80/tcp"
-CLOSED = "stopped listening on port 80, although its process still runs"
+NOT_YET = "not listening on port 80 yet"
+CLOSED = "not listening on port 80, although its process is running"
 FULL = "temporary directory /tmp is full: delete files, or bind a directory there"
 REPLACES = "by its schedule, replacing the previous run"
 UNOPENED = "started; its published port does not forward yet"
@@ -252,6 +253,7 @@ CASES = {
         "converged",
         alert="service.down service.recovered",
     ),
+    "does not listen yet": Case(web(), [up(err=NOT_YET)], f"starting: {NOT_YET}"),
     "stopped listening": Case(web(), [up(err=CLOSED)], f"unreachable: {CLOSED}", "failed"),
     "temporary directory is full": Case(web(), [up(err=FULL)], f"unhealthy: {FULL}", "converged"),
     "withdrawn": Case(

@@ -171,6 +171,7 @@ def test_state_expires_only_if_time_can_change_it():
         ("old task stops", 300),
         ("preparing", 300),
         ("port is not open", 200),
+        ("does not listen yet", 200),
         ("terminating", 200),
     }
     assert summarize(web(), [*exits(6, 4, 2), up(1)]).expires_at == NOW + 1

@@ -11,8 +11,9 @@ class TrafficRouter:
     async def prepare(self, task: api.Task) -> None:
         """Return when a task that is about to start can reach other services."""
 
-    async def wait_listening(self, task: api.Task) -> None:
-        """Return when a started task can take over the connections of the task it replaces."""
+    async def wait_listening(self, task: api.Task) -> str:  # noqa: ARG002
+        """Wait until a started task can take over from its predecessor, or return why it cannot."""
+        return ""
 
     def forwards_to(self, task: api.Task) -> bool:  # noqa: ARG002
         """Return whether this router has to open a published port for the task."""
@@ -21,8 +22,13 @@ class TrafficRouter:
     async def wait_forwarding(self, task: api.Task) -> None:
         """Return when a published port forwards to such a task."""
 
-    async def watch_ports(self, task: api.Task, report: Callable[[str], None]) -> None:
-        """Report why clients cannot reach a running task's ports, or "", until cancelled."""
+    async def watch_ports(
+        self, task: api.Task, report: Callable[[str], None], on_listen: Callable[[float], None]
+    ) -> None:
+        """Report why clients cannot reach a running task's ports, or "", until cancelled.
+
+        `on_listen` receives the time that the task took to open the first of them.
+        """
 
     async def drain(self, task: api.Task) -> str:  # noqa: ARG002
         """Wait until a task with a stop reason may be signalled, and describe any open requests."""

@@ -301,7 +301,8 @@ class TaskManager:
         if self.task.endpoint.ports and details.HasField("container"):
             started = self.snapshot()
             started.status.CopyFrom(details)
-            await self._router.wait_listening(started)
+            if error := await self._router.wait_listening(started):
+                self._record.stop(StopReason.UNHEALTHY, error)
         return details
 
     async def _stop(self) -> api.TaskStatus:

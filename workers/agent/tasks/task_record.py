@@ -93,13 +93,21 @@ class TaskRecord(Changes):
         """Change the text of the status. A running task keeps the time since which it has run."""
         self._publish(self._build(self.status.state, message, err))
 
+    def set_listen_seconds(self, seconds: float) -> None:
+        status = api.TaskStatus()
+        status.CopyFrom(self.status)
+        status.listen_seconds = max(status.listen_seconds, seconds)
+        self._publish(status)
+
     def advance(
         self, state: task_steps.State, message: str, details: api.TaskStatus | None = None
     ) -> None:
         """Record the result of a step. `details` may have an error, a container and ports."""
         if state < self.status.state:  # a new run
-            exits = self._list_exits()
-            self.state, self.status = self.state.reach(state), api.TaskStatus(local_exits=exits)
+            self.status = api.TaskStatus(
+                local_exits=self._list_exits(), listen_seconds=self.status.listen_seconds
+            )
+            self.state = self.state.reach(state)
         if task_steps.is_terminal(state):
             self.uptime = self.status_age if self.state.is_started else 0.0
         status = self._build(state, message, details.err if details else "", details)

@@ -39,6 +39,7 @@ _PORT_ERRORS: Final = (
     TaskCondition.LOOPBACK_ONLY,
     TaskCondition.PORT_CONFLICT,
     TaskCondition.NOT_LISTENING,
+    TaskCondition.AWAITS_LISTENER,
 )
 
 
@@ -195,7 +196,11 @@ class TaskWatch:
                     group.create_task(self._report_forwarding())
                 if _may_use_ports(task):
                     report = partial(self._report_finding, _PORT_ERRORS)
-                    group.create_task(self._router.watch_ports(record.snapshot(), report))
+                    group.create_task(
+                        self._router.watch_ports(
+                            record.snapshot(), report, record.set_listen_seconds
+                        )
+                    )
                 if temporary_watch.has_directory(task):
                     report = partial(self._report_finding, (TaskCondition.TEMPORARY_FULL,))
                     group.create_task(temporary_watch.watch(record.snapshot(), report, self._clock))

@@ -70,6 +70,8 @@ def clean_status(reported: api.TaskStatus, now: float) -> api.TaskStatus:
     if not times.is_valid(status.timestamp):
         status.timestamp.CopyFrom(times.timestamp(now))
     _keep(status.local_exits, lambda item: _is_time(item.at) and math.isfinite(item.uptime_seconds))
+    if not _is_time(status.listen_seconds):
+        status.listen_seconds = 0
     for ended in status.local_exits:
         _clean_names(ended)
     if status.HasField("container"):

@@ -190,8 +190,10 @@ def apply_status(task: api.Task, status: api.TaskStatus, manager_id: str, now: f
     after.applied_at.CopyFrom(before.applied_at)
     if not before.HasField("applied_at"):
         after.ClearField("applied_at")
+    is_new_listener = after.listen_seconds > before.listen_seconds
+    before.listen_seconds = after.listen_seconds = max(before.listen_seconds, after.listen_seconds)
     if after == before:
-        return False
+        return is_new_listener  # That is no change of state, so the task keeps its times.
     after.applied_by = manager_id
     # The time of a start or failure must survive the later reports of the same stop.
     is_same_stop = before.state == after.state and (

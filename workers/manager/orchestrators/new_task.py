@@ -138,6 +138,9 @@ def inherit(case: versions.Situation) -> None:
             loops.inherit(task, case.previous, case.service)
         if case.purpose is Purpose.RESTART or moves.is_for_memory(case.previous):
             loops.inherit_memory_restarts(task, case.previous)
+        seconds = max(case.previous.past.listen_seconds, case.previous.status.listen_seconds)
+        if seconds and case.service.spec.endpoint.ports:
+            task.past.listen_seconds = seconds
 
 
 def _continues_update(case: versions.Situation) -> bool:

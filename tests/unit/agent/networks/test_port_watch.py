@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from functools import partial
 
 from swarmd import api
 from swarmd.concurrency import Watched, background
@@ -13,7 +14,7 @@ from workers.agent.networks.ingress.port_watch import PortWatch
 from workers.agent.networks.view import RoutingView
 from workers.simulation.clock import SimulatedClock
 
-CLOSED = "stopped listening on port 80, although its process still runs"
+CLOSED = "not listening on port 80, although its process is running"
 
 
 class Host:
@@ -22,6 +23,7 @@ class Host:
     def __init__(self, directory):
         self.dirs = TaskDirs(StateDir(directory))
         self.dirs.volatile.tasks.mkdir(parents=True)
+        self.started_at = int(SimulatedClock().now())
         self.own, self.others, self.scans = {80, 81}, set(), 0
         self.task = api.Task(id="t", endpoint={"ports": [{"target_port": 80}, {"target_port": 81}]})
 
@@ -37,8 +39,10 @@ class Host:
 
     @contextlib.asynccontextmanager
     async def agent(self):
+        self.task.status.timestamp.FromSeconds(self.started_at)
         watch = PortWatch(Watched(RoutingView()), self, self.dirs, SimulatedClock())
-        reports = watch.watch(self.task, lambda error: setattr(self.task.status, "err", error))
+        setters = (partial(setattr, self.task.status, name) for name in ("err", "listen_seconds"))
+        reports = watch.watch(self.task, *setters)
         async with background(watch.run()), background(reports):
             await asyncio.sleep(1)
             yield
@@ -94,3 +98,26 @@ async def test_next_agent_knows_the_ports_of_the_same_run(tmp_path):
     host.task.status.CopyFrom(api.TaskStatus(container={"pid": 2}))
     async with host.agent():
         assert "" == await host.error_after(100)
+
+
+@virtual_time
+async def test_replacement_gets_longer_to_listen_than_earlier_tasks_took(tmp_path):
+    host = Host(tmp_path)
+    host.own, host.task.past.listen_seconds = set(), 20
+    async with host.agent():
+        assert "not listening on port 80 yet" == await host.error_after(2)
+        assert "not listening on port 80 yet" == await host.error_after(115)
+        assert CLOSED == await host.error_after(10)
+        host.own = {81}
+        assert "" == await host.error_after(6)
+        assert 128 < host.task.status.listen_seconds < 135
+
+
+@virtual_time
+async def test_port_that_opens_on_demand_is_not_expected_of_the_next_task(tmp_path):
+    host = Host(tmp_path)
+    host.own = set()
+    async with host.agent():
+        assert "" == await host.error_after(3600)
+        host.own = {80}
+        assert ("", 0) == (await host.error_after(60), host.task.status.listen_seconds)

@@ -11,6 +11,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions, networks, tasks
+from swarmd.api.conditions import TaskCondition
 from swarmd.clock import Clock
 from swarmd.concurrency import Watched, cancel_and_wait, time_limit
 from swarmd.logs import fields, get_logger
@@ -122,8 +123,8 @@ class RoutingMesh(TrafficRouter):
         if network_ids := [item.network.id for item in task.networks if has_dns(item.network)]:
             await self._balancer.wait_installed(network_ids)
 
-    async def wait_listening(self, task: api.Task) -> None:
-        await readiness.wait_listening(task, self._view, self._host, self._clock)
+    async def wait_listening(self, task: api.Task) -> str:
+        return await readiness.wait_listening(task, self._view, self._host, self._clock)
 
     def forwards_to(self, task: api.Task) -> bool:
         is_published = any(
@@ -146,9 +147,11 @@ class RoutingMesh(TrafficRouter):
             if address in self._forwarded.value:
                 return
 
-    async def watch_ports(self, task: api.Task, report: Callable[[str], None]) -> None:
-        is_closed = conditions.TaskCondition.NOT_LISTENING.holds(task.status)
-        listener_error = task.status.err if is_closed else ""
+    async def watch_ports(
+        self, task: api.Task, report: Callable[[str], None], on_listen: Callable[[float], None]
+    ) -> None:
+        closed = (TaskCondition.NOT_LISTENING, TaskCondition.AWAITS_LISTENER)
+        listener_error = task.status.err if any(item.holds(task.status) for item in closed) else ""
 
         def update(error: str) -> None:
             nonlocal listener_error
@@ -160,7 +163,7 @@ class RoutingMesh(TrafficRouter):
         self._last_start = self._clock.monotonic()
         async with asyncio.TaskGroup() as group:
             if task.endpoint.ports:
-                group.create_task(self._port_watch.watch(task, update))
+                group.create_task(self._port_watch.watch(task, update, on_listen))
             async for _ in self._port_errors:
                 update(listener_error)
 

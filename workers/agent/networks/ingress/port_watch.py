@@ -12,12 +12,13 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from swarmd import api
+from swarmd.api import times
 from swarmd.api.conditions import TaskCondition
 from swarmd.clock import Clock
 from swarmd.concurrency import Changes, Watched, sleep_aligned, wait_event
 from swarmd.state.task_dirs import TaskDirs, write_file
 from workers.agent.networks.host import NetworkHost
-from workers.agent.networks.ingress import loopback
+from workers.agent.networks.ingress import loopback, readiness
 from workers.agent.networks.ingress.listeners import Listener
 from workers.agent.networks.isolation.bound_ports import bind_address
 from workers.agent.networks.view import RoutingView
@@ -28,6 +29,9 @@ _MIN_INTERVAL: Final = 0.1
 _MAX_INTERVAL: Final = 30.0
 _MAX_CLOSED_INTERVAL: Final = 5.0
 _BACKOFF_FACTOR: Final = 1.2
+_QUIET_SECONDS: Final = 1.0  # Most programs listen by then, and need no report.
+_ADOPTED_AGE: Final = 100.0
+_MAX_START_SECONDS: Final = 600.0  # A later port is opened on demand, such as a debugger's.
 _FILE: Final = "opened-ports-v1.json"
 
 
@@ -70,11 +74,16 @@ class PortWatch:
                 if not all(map(self._host.is_held, listeners)):
                     closed.set()
 
-    async def watch(self, task: api.Task, report: Callable[[str], None]) -> None:
-        """Report the task's error, or "", until cancelled."""
+    async def watch(
+        self, task: api.Task, report: Callable[[str], None], on_listen: Callable[[float], None]
+    ) -> None:
+        """Report the task's error, or "", and the time that it took to listen, until cancelled."""
         opened, interval = _OpenedPorts(task, self._dirs), _MIN_INTERVAL
         was_reported = TaskCondition.NOT_LISTENING.holds(task.status)
         deadline = -math.inf if was_reported else math.inf
+        # A task that is adopted may have been listening for days.
+        age = min(max(0.0, self._clock.now() - times.seconds(task.status.timestamp)), _ADOPTED_AGE)
+        started_at = self._clock.monotonic() - age
         while True:
             listeners = await self._host.task_listeners(task) or []
             own = [
@@ -83,20 +92,35 @@ class PortWatch:
                 for listener in loopback.find_listeners(task, port, listeners)
             ]
             numbers = {item.port for item in own if item.protocol == "tcp"}
+            now = self._clock.monotonic()
+            if numbers and not opened.numbers and now - started_at < _MAX_START_SECONDS:
+                on_listen(max(_MIN_INTERVAL, now - started_at))
             opened.add(numbers)
-            closed, now = (
-                await self._find_closed(task, opened.numbers - numbers),
-                self._clock.monotonic(),
-            )
+            closed = await self._find_closed(task, opened.numbers - numbers)
             deadline = min(deadline, now + CLOSED_SECONDS) if closed else math.inf
-            errors = self._check_addresses(task, own)
             if now >= deadline:
-                errors.insert(0, TaskCondition.NOT_LISTENING.text(min(closed)))
-            report(next(filter(None, errors), ""))
-            interval = min(interval, _MAX_CLOSED_INTERVAL if closed else _MAX_INTERVAL)
-            is_settled = all(error == "" for error in errors)
+                error = TaskCondition.NOT_LISTENING.text(min(closed))
+            else:
+                error = "" if opened.numbers else await self._check_start(task, now - started_at)
+            errors = self._check_addresses(task, own)
+            report(next(filter(None, (error, *errors)), ""))
+            interval = min(interval, _MAX_CLOSED_INTERVAL if closed or error else _MAX_INTERVAL)
+            is_settled = all(item == "" for item in errors)
             has_closed = await self._wait(own, None if is_settled else interval)
             interval = _MIN_INTERVAL if has_closed else interval * _BACKOFF_FACTOR
+
+    async def _check_start(self, task: api.Task, age: float) -> str:
+        """Return the error of a run that has not listened yet, if an earlier run has."""
+        allowed = readiness.allowed_seconds(task)
+        if not allowed or age < _QUIET_SECONDS:
+            return ""
+        tcp = [port for port in task.endpoint.ports if port.protocol == port.TCP]
+        expected = {loopback.target_port(task, port) for port in tcp}
+        if not expected or await self._find_closed(task, expected) != expected:
+            return ""
+        is_late = age >= allowed or TaskCondition.NOT_LISTENING.holds(task.status)
+        condition = TaskCondition.NOT_LISTENING if is_late else TaskCondition.AWAITS_LISTENER
+        return condition.text(min(expected))
 
     def _check_addresses(self, task: api.Task, listeners: Sequence[Listener]) -> list[str | None]:
         service = self._view.value.services.get(task.service_id)

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from swarmd import api
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.networking import endpoints
 from swarmd.clock import Clock
 from swarmd.concurrency import Watched
@@ -16,6 +17,8 @@ from workers.agent.networks.view import RoutingView, TaskPort
 
 _TIMEOUT: Final = 30.0
 _POLL_INTERVAL: Final = 0.1
+_MIN_START_SECONDS: Final = 60.0
+_START_FACTOR: Final = 3
 
 
 class ReadinessTracker:
@@ -50,26 +53,37 @@ class ReadinessTracker:
         return unready
 
 
+def allowed_seconds(task: api.Task) -> float:
+    """Return how long a task may take to listen, or 0 if no earlier run of its replica has."""
+    earlier = max(task.past.listen_seconds, task.status.listen_seconds)
+    return _MIN_START_SECONDS + _START_FACTOR * earlier if earlier else 0.0
+
+
 async def wait_listening(
     task: api.Task, view: Watched[RoutingView], host: NetworkHost, clock: Clock
-) -> None:
+) -> str:
     """Wait until a start-first replacement listens on one of its published TCP ports.
 
-    The old task is stopped as soon as the new one is reported as running.
+    The old task is stopped as soon as the new one is reported as running. Return an error if the
+    new one does not listen in time, although an earlier task did.
     """
     record, pid = endpoints.of_task(task), task.status.container.pid
     if record is None:
-        return
+        return ""
     ports = {
         record.chosen_ports.get(port.target_port, port.target_port)
         for port in task.endpoint.ports
         if port.protocol == api.PortConfig.TCP
     }
-    deadline = clock.monotonic() + _TIMEOUT
-    while ports and _has_predecessor(task, view.value) and clock.monotonic() < deadline:
+    allowed = allowed_seconds(task)
+    deadline = clock.monotonic() + (allowed or _TIMEOUT)
+    while ports and _has_predecessor(task, view.value):
         if (listening := host.listening_ports(pid)) is None or ports & listening:
-            return
+            break
+        if clock.monotonic() >= deadline:
+            return TaskCondition.NOT_LISTENING.text(min(ports)) if allowed else ""
         await clock.sleep(_POLL_INTERVAL)
+    return ""
 
 
 def _has_predecessor(task: api.Task, view: RoutingView) -> bool:
