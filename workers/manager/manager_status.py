@@ -5,7 +5,6 @@ from functools import partial
 from typing import Final
 
 from swarmd import api
-from swarmd.api import nodes
 from swarmd.clock import Clock
 from swarmd.concurrency import sleep_aligned
 from swarmd.errors import SwarmError
@@ -20,14 +19,6 @@ _REACHABLE: Final = api.RaftMemberStatus.Reachability.REACHABLE
 _UNREACHABLE: Final = api.RaftMemberStatus.Reachability.UNREACHABLE
 _POLL_SECONDS: Final = 1.0
 _ALONE_POLL_SECONDS: Final = 2.0
-
-
-def is_absent(node: api.Node) -> bool:
-    """Return whether a node's agent is ready, but its manager is not part of the quorum."""
-    status = node.manager_status
-    is_member = nodes.is_manager(node) and node.spec.desired_role == api.NodeRole.MANAGER
-    is_unreachable = status.reachability == _UNREACHABLE and bool(status.addr)
-    return is_member and is_unreachable and nodes.is_ready(node)
 
 
 class ManagerStatus:

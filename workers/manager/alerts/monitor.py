@@ -25,7 +25,7 @@ from swarmd.concurrency import first_of, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Committed, Deleted, Event, Select, Store, Updated, Watcher, WriteTx
-from workers.manager import abandoned_rolls, cluster_settings, manager_status
+from workers.manager import abandoned_rolls, absent_managers, cluster_settings
 from workers.manager.alerts import delivery, detection, grouping, outages
 from workers.manager.alerts.detection import Observation
 from workers.manager.guard import Guard, SkippedError
@@ -160,7 +160,7 @@ class AlertMonitor:
         since = delivery.enabled_at(tx, self._clock.now())
         self._observe(detection.observe_node(tx, node))
         self._observe(detection.observe_outages(tx, node, since, old))
-        is_absent = manager_status.is_absent(node)
+        is_absent = absent_managers.is_absent(node)
         if nodes.is_ready(node) and not is_absent:
             self._observe([detection.observe_manager(node, is_absent=False)])
         # These times count from this leader's own start, because none may have run before it.
@@ -190,7 +190,7 @@ class AlertMonitor:
             if node and detection.is_down_as_planned(node):
                 self._observe([detection.missing_node(node)])
         for node in map(tx.nodes.get, self._awaited_managers.take(now)):
-            if node and manager_status.is_absent(node):
+            if node and absent_managers.is_absent(node):
                 self._observe([detection.observe_manager(node, is_absent=True)])
         if self._rolls.take(now) and (roll := abandoned_rolls.find(tx)):
             self._observe([detection.observe_roll(roll)])
@@ -322,7 +322,7 @@ def _changes_node_state(event: Any) -> bool:
         isinstance(event, Deleted)
         or event.object.status != event.old.status
         or event.object.spec != event.old.spec
-        or manager_status.is_absent(event.object) != manager_status.is_absent(event.old)
+        or absent_managers.is_absent(event.object) != absent_managers.is_absent(event.old)
         or event.object.description.outages != event.old.description.outages
         or node_problems.of(event.object).keys() != node_problems.of(event.old).keys()
     )

@@ -19,7 +19,7 @@ from swarmd.api.scheduling.vitals import Vitals
 from swarmd.clock import Clock
 from swarmd.security.certificates import BadCertificateError, parse_chain
 from swarmd.store import Store, get_cluster
-from workers.manager import abandoned_rolls, manager_status
+from workers.manager import abandoned_rolls, absent_managers
 from workers.manager.condition.warnings import ClusterState, Validity, build_warnings
 from workers.manager.monitoring.lag import Lag
 
@@ -60,7 +60,7 @@ class ConditionApi(ConditionServicer):
             uploads_at_risk=self._uploads_at_risk(),
             roll=abandoned_rolls.find(view),
             absent_managers=[
-                names[node.id] for node in filter(manager_status.is_absent, all_nodes)
+                names[node.id] for node in filter(absent_managers.is_absent, all_nodes)
             ],
             faults=list(self._store.faults.current()),
             pause=next((node_loss.describe_pause(pause, now) for pause in view.pauses.find()), ""),
