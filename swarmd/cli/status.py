@@ -150,7 +150,9 @@ def _ask(
         from swarmd.cli import local_view  # noqa: PLC0415 - not needed with a manager
 
         answer = local_view.read(report, state_dir, node, names)
-    if problem:
+    if names and node.state == "stopped":  # supervisord still knows which programs are running.
+        answer.caveat = problem
+    elif problem:
         answer.problems.insert(0, problem)
     return answer
 

@@ -62,7 +62,7 @@ def test_states_without_an_agent_or_supervisord_are_not_healthy(nodes):
     code, verdict = status(manager, "web")
     assert (code, verdict.endswith("is not reporting. The states may be outdated")) == (4, True)
     assert (manager.ctl("status", "web").returncode, status(manager, "db")[0]) == (4, 0)
-    code, verdict = status(worker, "shop_web")
+    code, verdict = status(worker, "--check shop_web")
     assert (code, verdict.startswith("swarmd is stopped"), "partial" in verdict) == (4, True, True)
 
     freeze(pid := int((manager.state_dir / "supervisor/supervisord.pid").read_text()))

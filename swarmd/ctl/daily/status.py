@@ -63,6 +63,8 @@ class Answer:
             if hosts
         ]
         """What is wrong apart from the programs."""
+        self.caveat = ""
+        """Why the view is partial, if that alone does not affect the exit status."""
         self.warnings: list[str] = []
         """What does not affect the verdict."""
 
@@ -99,7 +101,8 @@ class Answer:
     @property
     def verdict(self) -> str:
         """The answer to "is everything all right?"."""
-        sentences = list(filter(None, (*self.problems, screens.describe_problems(self.programs))))
+        findings = (self.caveat, *self.problems, screens.describe_problems(self.programs))
+        sentences = list(filter(None, findings))
         if self.is_partial and self.programs and (sentences or self.targets):
             sentences.append("This is a partial view: only this server's programs are known")
         if self.is_outdated and self.programs:

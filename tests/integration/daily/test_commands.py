@@ -175,7 +175,11 @@ def test_first_program_starts_the_node_but_a_stopped_node_stays_stopped():
         shell.run("stop")
         assert "swarmd start" in shell.run("start two -- sleep 1d", 1)
         assert re.match(r"swarmd is stopped.*\n\n.*\nbot +running", shell.run("status", 3))
-        assert shell.run("status bot").startswith("bot: running")
+        screen = shell.run("status bot")
+        assert re.match(r"swarmd is stopped.*partial view.*\n\n.*\nbot +running", screen)
+        shell.run("status --check bot", 4)
+        shell.run("stop --tasks")
+        assert "state of bot is unknown" in shell.run("status bot", 4)
 
 
 def test_roles_apply(node, shell):
