@@ -31,6 +31,16 @@ def stop(node: RealNode) -> None:
     wait(lambda: not node.report and not node.is_locked(), "stopped")
 
 
+def wait_reported_absent(other: RealNode) -> None:
+    def is_reported() -> bool:
+        verdict = other.swarmd("status").stdout
+        return bool(re.match(r"manager \S+( \S+)? is unreachable", verdict))
+
+    wait(lambda: not is_reported(), "the start of the manager")
+    wait(is_reported, "the verdict", 100)
+    assert 4 == other.swarmd("status", "--check").returncode
+
+
 @pytest.mark.parametrize(
     ("name", "damage", "expected"),
     [
@@ -55,10 +65,8 @@ def test_damaged_file_is_reported_until_it_is_restored(three, name, damage, expe
         process = node.spawn()
         wait(lambda: re.search(expected, node.report.get("obstacle", "")), "the reason")
         assert pids == node.task_processes().keys()
-        other = next(other for other in three.nodes if other is not node)
-        verdict = re.compile(r"^manager \S+( \S+)? is unreachable")
-        wait(lambda: verdict.match(other.swarmd("status").stdout), "the verdict")
-        assert 4 == other.swarmd("status", "--check").returncode
+        if name.endswith("snap/db"):  # Only this case, because the verdict takes a minute.
+            wait_reported_absent(next(other for other in three.nodes if other is not node))
     finally:
         path.write_bytes(original)
     three.wait_healthy()

@@ -35,6 +35,7 @@ from workers.manager.quorum.outage import OutageMonitor
 from workers.manager.quorum.server import QuorumServicer
 
 log = get_logger(__name__)
+_START_SECONDS: Final = 60.0
 _PAUSE_SECONDS: Final = 0.2  # in addition to the call's own timeout
 _CHECK_INTERVAL: Final = (1.0, 2.0)
 
@@ -90,7 +91,6 @@ class StandbyServer:
     async def __aenter__(self) -> Self:
         certificates = await asyncio.to_thread(NodeCertificates.load, self._state_dir)
         health = HealthServicer()
-        health.set(RAFT, serving=False)
         server = make_server(
             [QuorumServicer(self._book), health, LocalStore(self._state_dir)],
             Authorizer(certificates.identity),
@@ -113,7 +113,13 @@ class StandbyServer:
         await self._group.__aenter__()
         self._serving = self._group.create_task(server.run())
         self._monitoring = self._group.create_task(self._outage.run())
+        self._expiring = self._group.create_task(self._report_absence(health))
         return self
+
+    async def _report_absence(self, health: HealthServicer) -> None:
+        """Fail the leader's check, but not at once: it evicts a joining manager that fails it."""
+        await self._clock.sleep(_START_SECONDS)
+        health.set(RAFT, serving=False)
 
     async def __aexit__(
         self,
@@ -123,6 +129,7 @@ class StandbyServer:
     ) -> None:
         self._serving.cancel()
         self._monitoring.cancel()
+        self._expiring.cancel()
         if isinstance(error, SwarmError):  # avoid wrapping it in an ExceptionGroup
             await self._group.__aexit__(None, None, None)
         else:
