@@ -23,7 +23,7 @@ from swarmd.cli.containers import clean_up_containers, remove_networks
 from swarmd.cli.node_log import read_log
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.preflight import warn
-from swarmd.cli.systemd import UNIT, find_unit, start_unit
+from swarmd.cli.systemd import find_unit, prepare_unit, start_unit
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.ipc.shutdown import request_shutdown
 from swarmd.launcher import python_command
@@ -32,7 +32,6 @@ from swarmd.state.state_dir import StateDir, supervisord_socket
 from swarmd.state.supervisord_files import relocated_conf
 from swarmd.supervision.exits import last_error
 from swarmd.system.process_exits import has_exited
-from swarmd.system.units import systemctl
 
 _POLL_SECONDS: Final = 0.05
 _EXIT_SECONDS: Final = 10.0
@@ -86,13 +85,15 @@ def start_node(
     if managed:
         sv.write_conf(state_dir, saved)
     running = supervisord.is_responding()
-    unit = find_unit(state_dir) if managed else None
+    unit = prepare_unit(state_dir) if managed else None
+    if unit and unit.is_personal and running and unit.active_state in ("inactive", "failed"):
+        unit = None  # It takes over after the next stop.
     if unit and unit.active_state not in ("active", "reloading"):
         if running and unit.active_state == "activating":
             sv.start_program(supervisord, state_dir)
-        start_unit(timeout)
+        start_unit(unit, timeout)
         supervisord = sv.Supervisord(supervisord_socket(state_dir.root))
-        if not unit.enabled:
+        if not (unit.enabled or unit.is_personal):
             click.echo("To start swarmd at boot, run `systemctl enable swarmd`.", err=True)
     elif running:
         sv.start_program(supervisord, state_dir)
@@ -310,7 +311,7 @@ def stop_supervisords(state_dir: StateDir, deadline: float) -> None:
         if in_unit:
             _wait(lambda: not _unit_is_active(state_dir), deadline, "the unit has not stopped")
     if unit and not _unit_is_active(state_dir):
-        systemctl("stop", UNIT)  # waits for the unit, and cancels a pending start or retry
+        unit.control("stop")  # waits for the unit, and cancels a pending start or retry
 
 
 def _is_own_conf(conf: Path, state_dir: StateDir) -> bool:

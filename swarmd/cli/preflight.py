@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 
 import click
 
+from swarmd import locations
 from swarmd.cli import supervisord as sv
 from swarmd.cli.join_settings import VARIABLES, JoinSettings, with_join_settings
 from swarmd.cli.last_options import FORCE_NEW_CLUSTER, STATE_DIR, flags, last_options
@@ -143,9 +144,7 @@ def check_values(config: NodeConfig) -> None:
     for address in config.listen_engine_api:
         if address.startswith(TCP):
             check_tls(address, config.engine_api_tls)
-    if len(os.fsencode(config.listen_control_api)) > MAX_SOCKET_PATH_BYTES:
-        limit = f"a socket path has at most {MAX_SOCKET_PATH_BYTES} bytes"
-        raise click.ClickException(f"--listen-control-api {config.listen_control_api}: {limit}")
+    _check_socket_path(str(config.listen_control_api))
     _check_group(config.control_group)
     if text := config.generic_node_resources:
         from swarmd.api.scheduling import resources  # noqa: PLC0415 - loads protobuf
@@ -154,6 +153,14 @@ def check_values(config: NodeConfig) -> None:
             resources.parse(text)
         except InvalidArgumentError as error:
             raise click.ClickException(f"--generic-node-resources {text}: {error}") from error
+
+
+def _check_socket_path(path: str) -> None:
+    if len(os.fsencode(path)) > MAX_SOCKET_PATH_BYTES:
+        limit = f"a socket path has at most {MAX_SOCKET_PATH_BYTES} bytes"
+        if path == locations.personal().socket:
+            limit += "; set XDG_STATE_HOME to a directory with a shorter path"
+        raise click.ClickException(f"--listen-control-api {path}: {limit}")
 
 
 def _check_group(group: str) -> None:

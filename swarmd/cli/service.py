@@ -25,13 +25,14 @@ from swarmd.cli.options import (
     source_warnings,
 )
 from swarmd.cli.preflight import warn
-from swarmd.cli.systemd import find_unit, installed_unit
+from swarmd.cli.systemd import find_unit, installed_unit, prepare_unit
 from swarmd.cli.time_limits import shutdown_deadline
 from swarmd.config import NodeConfig
 from swarmd.errors import ExitStatus
 from swarmd.ipc.messages import MANAGER
 from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir, make_private, remove_file, supervisord_socket
+from swarmd.system import boot_advice, personal_unit
 
 
 def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values: Any) -> None:
@@ -58,6 +59,7 @@ def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values:
     if report.ready:
         node_id = report.facts.get("node_id")
         click.echo(f"swarmd is already running: pid {report.pid}, node {node_id}")
+        _check_boot(state_dir)
         return
     with lifecycle.report_errors():
         if report.alive:
@@ -73,6 +75,16 @@ def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values:
             lifecycle.start_node(supervisord, state_dir, saved, timeout)
         finally:
             remove_file(state_dir.force_new_cluster)
+    _check_boot(state_dir)
+
+
+def _check_boot(state_dir: StateDir) -> None:
+    """Warn if nothing starts a personal node at boot."""
+    if not (personal_unit.is_personal(state_dir.root) and preflight.uses_saved_options(state_dir)):
+        return
+    unit = prepare_unit(state_dir)
+    if (unit is None or unit.is_personal) and (warning := boot_advice.personal_warning()):
+        click.echo(warning, err=True)
 
 
 def _prepare_state_dir(config: NodeConfig, join: JoinSettings | None) -> None:

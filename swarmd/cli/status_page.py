@@ -67,7 +67,7 @@ def _summary(facts: dict[str, Any]) -> dict[str, str]:
 def _unit(unit: dict[str, Any] | None) -> str:
     if unit is None:
         return ""
-    boot = "enabled" if unit["enabled"] else "not started at boot (`systemctl enable swarmd`)"
+    boot = "enabled" if unit["enabled"] else "not started at boot (see `swarmd doctor`)"
     return f"{unit['name']}: {unit['state']}, {boot}"
 
 

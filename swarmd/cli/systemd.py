@@ -1,8 +1,10 @@
 """Find and control the systemd unit that runs the node of a state directory."""
 
 import configparser
+import contextlib
 import re
 import subprocess
+import time
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
@@ -13,9 +15,12 @@ from swarmd.cli.last_options import PROGRAM, STATE_DIR
 from swarmd.errors import UnavailableError
 from swarmd.state.state_dir import StateDir, supervisord_socket
 from swarmd.state.supervisord_files import relocated_conf
+from swarmd.system import personal_unit
 from swarmd.system.units import show_unit, systemctl
 
-UNIT: Final = "swarmd.service"
+UNIT: Final = personal_unit.UNIT
+_USER_MANAGER_SECONDS: Final = 5.0
+_POLL_SECONDS: Final = 0.2
 _PROPERTIES: Final = "ActiveState,UnitFileState,MainPID,NotifyAccess,StatusText,ExecStart"
 
 
@@ -61,16 +66,38 @@ class Unit:
     main_pid: int
     notify_access: str
     status_text: str
+    is_personal: bool = False
+    """Whether it is a user unit, which cannot adopt a supervisord that is already running."""
+
+    @property
+    def command(self) -> str:
+        return "systemctl --user" if self.is_personal else "systemctl"
+
+    def control(self, verb: str, timeout: float | None = None) -> None:
+        """Run a command of systemctl, or raise UnavailableError."""
+        systemctl(*self.command.split()[1:], verb, UNIT, timeout=timeout)
 
 
 def installed_unit() -> Unit | None:
-    """Return the unit, or None if systemd is not running or has no usable swarmd unit."""
+    """Return the system unit, or None if systemd is not running or has no usable swarmd unit."""
+    properties = show_unit(f"--property={_PROPERTIES}", UNIT)
+    conf = re.search(r" (?:--configuration|-c)[= ](\S+)", properties.get("ExecStart", ""))
+    return _describe(properties, Path(conf[1]), is_personal=False) if conf else None
+
+
+def _user_unit() -> Unit | None:
+    """Return the unit of the personal node, if the user's systemd can run it."""
+    if not (personal_unit.is_installed() and personal_unit.is_lingering()):
+        return None
+    properties = show_unit("--user", f"--property={_PROPERTIES}", UNIT)
+    if not properties.get("ExecStart"):
+        return None
+    return _describe(properties, personal_unit.configuration(), is_personal=True)
+
+
+def _describe(properties: dict[str, str], conf: Path, *, is_personal: bool) -> Unit | None:
     try:
-        properties = show_unit(f"--property={_PROPERTIES}", UNIT)
-        conf = re.search(r" (?:--configuration|-c)[= ](\S+)", properties.get("ExecStart", ""))
-        if conf is None:
-            return None
-        config = UnitConfig.read(Path(conf[1]))
+        config = UnitConfig.read(conf)
     except UnavailableError:
         return None
     return Unit(
@@ -80,26 +107,44 @@ def installed_unit() -> Unit | None:
         main_pid=int(properties.get("MainPID", 0)),
         notify_access=properties.get("NotifyAccess", ""),
         status_text=properties.get("StatusText", ""),
+        is_personal=is_personal,
     )
 
 
 def find_unit(state_dir: StateDir) -> Unit | None:
     """Return the unit if it is installed for this state directory."""
     unit = installed_unit()
-    return (
-        unit if unit and unit.config.state_dir.root.resolve() == state_dir.root.resolve() else None
-    )
+    if unit and unit.config.state_dir.root.resolve() == state_dir.root.resolve():
+        return unit
+    return _user_unit() if personal_unit.is_personal(state_dir.root) else None
 
 
-def start_unit(timeout: float) -> None:
+def prepare_unit(state_dir: StateDir) -> Unit | None:
+    """Like `find_unit`, but first give a personal node its unit."""
+    unit = find_unit(state_dir)
+    if not personal_unit.is_personal(state_dir.root) or (unit and not unit.is_personal):
+        return unit
+    if personal_unit.install():
+        with contextlib.suppress(UnavailableError):  # the user's systemd reads it when it starts
+            systemctl("--user", "daemon-reload")
+    # At boot, a line in the crontab can run before the user's systemd.
+    deadline = time.monotonic() + _USER_MANAGER_SECONDS
+    while personal_unit.is_installed() and personal_unit.is_lingering():
+        if (unit := _user_unit()) or time.monotonic() > deadline:
+            break
+        time.sleep(_POLL_SECONDS)
+    return unit
+
+
+def start_unit(unit: Unit, timeout: float) -> None:
     """Start the unit. If that fails, raise UnavailableError with the node's error."""
     try:
-        systemctl("start", UNIT, timeout=timeout)
+        unit.control("start", timeout)
     except subprocess.TimeoutExpired:
         return  # the job continues, and the caller reports what the node is waiting for
     except UnavailableError as error:
-        unit = installed_unit()
-        if unit is None or not unit.status_text:
+        failed = find_unit(unit.config.state_dir)
+        if failed is None or not failed.status_text:
             raise
-        retry = " (systemd will retry)" if unit.active_state == "activating" else ""
-        raise UnavailableError(unit.status_text + retry) from error
+        retry = " (systemd will retry)" if failed.active_state == "activating" else ""
+        raise UnavailableError(failed.status_text + retry) from error

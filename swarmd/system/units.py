@@ -1,5 +1,6 @@
 """Control and query systemd units."""
 
+import os
 import subprocess
 
 from swarmd.errors import UnavailableError
@@ -7,10 +8,18 @@ from swarmd.errors import UnavailableError
 
 def systemctl(*arguments: str, timeout: float | None = None) -> str:
     """Run systemctl and return its output. Raise UnavailableError if it fails."""
-    command = ["systemctl", *arguments]
+    command, environment = ["systemctl", *arguments], dict(os.environ)
+    if "--user" in arguments:  # cron sets neither variable, and `su` keeps another user's
+        environment["XDG_RUNTIME_DIR"] = f"/run/user/{os.geteuid()}"
+        environment.pop("DBUS_SESSION_BUS_ADDRESS", None)
     try:
         result = subprocess.run(  # noqa: S603
-            command, capture_output=True, errors="replace", timeout=timeout, check=False
+            command,
+            env=environment,
+            capture_output=True,
+            errors="replace",
+            timeout=timeout,
+            check=False,
         )
     except OSError as error:
         raise UnavailableError(f"cannot run systemctl: {error.strerror}") from error

@@ -3,7 +3,6 @@
 import contextlib
 import ctypes
 import os
-import shlex
 import shutil
 import time
 from collections.abc import Iterator
@@ -22,7 +21,7 @@ from swarmd.config import NodeConfig
 from swarmd.errors import UnavailableError
 from swarmd.security.certificates import parse_chain, root_validity_error, validity_error
 from swarmd.state.state_dir import StateDir
-from swarmd.system import sandbox_support
+from swarmd.system import boot_advice, sandbox_support
 from swarmd.system.distribution import install_hint, ntp_hint
 from swarmd.system.etcd_program import NoUsableEtcdError, find_etcd
 from swarmd.system.libc import LIBC
@@ -151,18 +150,17 @@ def check_boot(config: NodeConfig) -> Iterator[Finding]:
     unit = find_unit(state_dir)
     if not uses_saved_options(state_dir) and not (unit and unit.enabled):
         yield skipped("the node runs under your own supervisord")
-    elif unit and not unit.enabled:
-        yield warning(f"{UNIT} is not enabled at boot", "systemctl enable swarmd")
-    elif unit and not unit.main_pid and NodeReport.read(state_dir).alive:
+    elif unit and unit.enabled and not unit.main_pid and NodeReport.read(state_dir).alive:
+        stop = "swarmd stop --tasks" if unit.is_personal else "swarmd stop"
         yield warning(
             f"the node runs outside {UNIT}, so a reboot stops its programs in no order",
-            "run `swarmd stop`, and then `systemctl start swarmd`",
+            f"run `{stop}`, and then `{unit.command} start swarmd`",
         )
-    elif unit:
+    elif unit and unit.enabled:
         yield ok(f"{UNIT} is enabled")
+    elif boot_advice.is_in_crontab(config.state_dir):
+        yield ok("your crontab starts this node at boot")
+    elif unit:
+        yield warning(f"{UNIT} is not enabled at boot", f"{unit.command} enable swarmd")
     else:
-        command = shlex.join(["swarmd", "start", "--state-dir", str(config.state_dir)])
-        yield warning(
-            "no systemd unit starts this node at boot",
-            f"install the unit with deploy/install, or run `{command}` from your init system",
-        )
+        yield warning("nothing starts this node at boot", boot_advice.fix(config.state_dir))

@@ -3,10 +3,12 @@
 import os
 from pathlib import Path
 
+import click
 import pytest
 
 from swarmd import locations
 from swarmd.cli.options import node_config
+from swarmd.cli.preflight import check_values
 from swarmd.cli.run import run
 from swarmd.ctl import settings
 
@@ -58,3 +60,9 @@ def test_root_has_no_personal_node(monkeypatch):
     Path(locations.personal().state_dir).mkdir(parents=True)
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     assert locations.default() is locations.SYSTEM
+
+
+def test_long_home_directory_gets_advice(home, monkeypatch):
+    monkeypatch.setenv("HOME", str(home / ("x" * 87)))
+    with pytest.raises(click.ClickException, match="set XDG_STATE_HOME"):
+        check_values(config())
