@@ -8,6 +8,12 @@ STACK: Final = "com.docker.stack.namespace"
 STOPPED: Final = "swarmd.stopped"
 """On a stopped service: the values that starting it restores."""
 
+STARTED_BY: Final = "swarmd.started-by"
+"""On a service of `start NAME -- COMMAND`: that command's user and directory, as `USER:PATH`."""
+
+ENV_FILE_NAMES: Final = "swarmd.env-file-names"
+"""On such a service: the comma-separated names of the variables that `--env-file` has set."""
+
 ONE_OFF: Final = "swarmd.one-off"
 """Task label: the ID of the service that a task of `swarmctl exec --one-off` is based on."""
 

@@ -10,6 +10,7 @@ from swarmd.errors import InvalidArgumentError, UnknownNameError
 
 _MAX_NAME_CHARS: Final = 320  # a service's name and a hostname
 _MAX_CANDIDATES: Final = 10
+_ALL: Final = "all"
 
 
 class Match(NamedTuple):
@@ -19,6 +20,7 @@ class Match(NamedTuple):
     services: list[api.Service]
     is_stack: bool = False
     replica: str = ""
+    is_all: bool = False
 
 
 class Names:
@@ -38,21 +40,35 @@ class Names:
     def has_service(self, name: str) -> bool:
         return name.lower() in self._full
 
+    def resolve_any(self, name: str) -> Match:
+        """Like `resolve`, but `all` matches every service unless something has that name."""
+        if name == _ALL and name not in {*self._full, *self._stacks, *self._short}:
+            return Match(name, list(self._full.values()), is_all=True)
+        return self.resolve(name)
+
     def resolve(self, name: str, *, exact: bool = False) -> Match:
         """Return the match, or raise UnknownNameError or InvalidArgumentError.
 
         Unless `exact` is set, `web` also matches the only service that is named STACK_web.
+        `stack/web` and `service/web` match only that kind.
         """
         if not name.strip() or len(name) > _MAX_NAME_CHARS:
             problem = "too long" if name.strip() else "empty"
             raise InvalidArgumentError(f"a name is {problem}: `swarmd status` lists the programs")
-        if name in self._stacks:
-            if self.has_service(name):
-                raise InvalidArgumentError(
-                    f"{name} is both a stack and a service: use the commands of swarmctl for"
-                    " stacks or for services"
-                )
-            return Match(name, self._stacks[name], is_stack=True)
+        kind, _, rest = name.partition("/")
+        if kind == "stack" and rest in self._stacks:
+            return Match(rest, self._stacks[rest], is_stack=True)
+        if kind == "service" and rest:
+            return self._resolve_service(rest, exact=exact)
+        if name not in self._stacks:
+            return self._resolve_service(name, exact=exact)
+        if self.has_service(name):
+            raise InvalidArgumentError(
+                f"{name} is both a stack and a service: name stack/{name} or service/{name}"
+            )
+        return Match(name, self._stacks[name], is_stack=True)
+
+    def _resolve_service(self, name: str, *, exact: bool) -> Match:
         base, dot, replica = name.partition(".")  # the name of a service has no dots
         service = self._full.get(base.lower()) or self._find_short(base, name, exact=exact)
         if dot and not replica:

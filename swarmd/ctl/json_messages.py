@@ -124,6 +124,7 @@ class Program(Message):
 class Target(Message):
     name: str = ""
     is_stack: bool = False
+    is_all: bool = False
     service_ids: Sequence[str] = ()
     task_id: str = ""
 
@@ -132,6 +133,14 @@ class GetTargetsResponse(Message):
     targets: Sequence[Target] = ()
     node_id: str = ""
     hostname: str = ""
+
+
+class GetStartedProgramResponse(Message):
+    service_id: str = ""
+    spec_version: int = 0
+    spec_json: str = ""
+    has_problem: bool = False
+    started_by: str = ""
 
 
 class ListProgramsResponse(Message):
@@ -193,6 +202,7 @@ class DeploymentFailure(Message):
 class Deployment(Message):
     id: str = ""
     meta: Meta = Meta()
+    action: str = "DEPLOY"
     subject: str = ""
     origin: Origin = Origin()
     state: str = "RUNNING"
@@ -201,6 +211,7 @@ class Deployment(Message):
     warnings: Sequence[str] = ()
     members: Sequence[Member] = ()
     detached: bool = False
+    restored: int = 0
 
 
 class Annotations(Message):
@@ -223,6 +234,7 @@ class Progress(Message):
 class StartDeploymentResponse(Message):
     deployment: Deployment = Deployment()
     other: Deployment = Deployment()
+    differences: Sequence[str] = ()
 
 
 class GetDeploymentResponse(Message):

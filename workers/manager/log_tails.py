@@ -1,8 +1,9 @@
-"""Read the last output of tasks through the log broker."""
+"""Read the first or last output of tasks through the log broker."""
 
 import contextlib
+import math
 import re
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from typing import Any, Final
 
 from swarmd import api
@@ -12,8 +13,11 @@ from swarmd.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.text import strip_colors
 
-SubscribeLogs = Callable[[api.SubscribeLogsRequest, Any], AsyncIterator[api.SubscribeLogsMessage]]
+SubscribeLogs = Callable[
+    [api.SubscribeLogsRequest, Any], AsyncGenerator[api.SubscribeLogsMessage, None]
+]
 _LINES: Final = 15  # Node.js prints its error above ten stack frames
+_MAX_HEAD_LINES: Final = 1000  # the two streams arrive in no particular order
 _MAX_LINE_CHARS: Final = 500
 _ERROR: Final = re.compile(r"[\w.$]*(Error|Exception)\b|panic: ")
 _TRAILER: Final = re.compile(r"\s|Node\.js v|\[.*\] \[(INFO|ERROR)\] ")
@@ -27,17 +31,31 @@ async def read_tail(
         selector=api.LogSelector(task_ids=task_ids),
         options=api.LogSubscriptionOptions(tail=-_LINES - 1),
     )
+    return (await _read(subscribe, request, seconds, math.inf))[-_LINES:]
+
+
+async def read_head(subscribe: SubscribeLogs, task_id: str, seconds: float) -> list[OutputLine]:
+    """Return the first lines that are not blank."""
+    request = api.SubscribeLogsRequest(selector=api.LogSelector(task_ids=[task_id]))
+    return (await _read(subscribe, request, seconds, _MAX_HEAD_LINES))[:_LINES]
+
+
+async def _read(
+    subscribe: SubscribeLogs, request: api.SubscribeLogsRequest, seconds: float, limit: float
+) -> list[OutputLine]:
     lines: list[OutputLine] = []
     with contextlib.suppress(SwarmError, TimeoutError):
-        async with time_limit(seconds):
-            async for response in subscribe(request, None):
+        async with time_limit(seconds), contextlib.aclosing(subscribe(request, None)) as responses:
+            async for response in responses:
                 lines += (
                     OutputLine(at=times.seconds(message.timestamp), text=text[:_MAX_LINE_CHARS])
                     for message in response.messages
                     for text in strip_colors(message.data.decode(errors="replace")).splitlines()
                     if text.strip()
                 )
-    return sorted(lines, key=lambda line: line.at)[-_LINES:]
+                if len(lines) >= limit:
+                    break
+    return sorted(lines, key=lambda line: line.at)
 
 
 def likely_cause(lines: Sequence[OutputLine]) -> str:

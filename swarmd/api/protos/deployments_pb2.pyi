@@ -10,6 +10,7 @@ from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from swarmd.api.protos import objects_pb2 as _objects_pb2
+from swarmd.api.protos import revisions_pb2 as _revisions_pb2
 from swarmd.api.protos import specs_pb2 as _specs_pb2
 import builtins as _builtins
 import sys
@@ -289,7 +290,7 @@ class Deployment(_message.Message):
         REPLICAS_FIELD_NUMBER: _builtins.int
         STOPPED_FIELD_NUMBER: _builtins.int
         revision: _builtins.int
-        """0 if the stack has no revision to return to."""
+        """0 if the stack has no revision to return to. In a SERVICE_CHANGE, it is the service's."""
         @_builtins.property
         def replicas(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
             """By service name. For a stopped service, this is the count that it starts with."""
@@ -459,6 +460,7 @@ class StartDeploymentRequest(_message.Message):
     AFTER_FIELD_NUMBER: _builtins.int
     DIRECTORY_FIELD_NUMBER: _builtins.int
     EMPTY_DATA_FIELD_NUMBER: _builtins.int
+    FILE_CHOICES_FIELD_NUMBER: _builtins.int
     REVISION_FIELD_NUMBER: _builtins.int
     DATA_FIELD_NUMBER: _builtins.int
     id: _builtins.str
@@ -483,6 +485,10 @@ class StartDeploymentRequest(_message.Message):
     def specs(self) -> _containers.RepeatedCompositeFieldContainer[_specs_pb2.ServiceSpec]:
         """DEPLOY: all services of the stack, with dependencies first."""
 
+    @_builtins.property
+    def file_choices(self) -> _revisions_pb2.FileChoices:
+        """DEPLOY: replaces the stack's choices, if it is set."""
+
     def __init__(
         self,
         *,
@@ -497,12 +503,13 @@ class StartDeploymentRequest(_message.Message):
         after: _builtins.int = ...,
         directory: _builtins.str = ...,
         empty_data: _builtins.bool = ...,
+        file_choices: _revisions_pb2.FileChoices | None = ...,
         revision: _builtins.int = ...,
         data: _builtins.bytes = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["file_choices", b"file_choices"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "after", b"after", "data", b"data", "detached", b"detached", "directory", b"directory", "empty_data", b"empty_data", "id", b"id", "prune", b"prune", "revision", b"revision", "rollback_on_failure", b"rollback_on_failure", "specs", b"specs", "subject", b"subject", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "after", b"after", "data", b"data", "detached", b"detached", "directory", b"directory", "empty_data", b"empty_data", "file_choices", b"file_choices", "id", b"id", "prune", b"prune", "revision", b"revision", "rollback_on_failure", b"rollback_on_failure", "specs", b"specs", "subject", b"subject", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -523,13 +530,20 @@ class StartOperationRequest(_message.Message):
     SPEC_FIELD_NUMBER: _builtins.int
     ALL_AT_ONCE_FIELD_NUMBER: _builtins.int
     SLOTS_FIELD_NUMBER: _builtins.int
+    ALL_SERVICE_IDS_FIELD_NUMBER: _builtins.int
+    STARTED_BY_FIELD_NUMBER: _builtins.int
+    SPEC_VERSION_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """As in StartDeploymentRequest."""
     action: Global___Deployment.Action.ValueType
-    """STOP, START or RESTART"""
+    """STOP, START or RESTART, or since 0.7.0 SERVICE_CHANGE with a spec."""
     timeout_seconds: _builtins.float
     all_at_once: _builtins.bool
     """RESTART: ignore the parallelism and delay of updates."""
+    started_by: _builtins.str
+    """With the spec of `start NAME -- COMMAND`: the value of the label `swarmd.started-by`."""
+    spec_version: _builtins.int
+    """SERVICE_CHANGE: the version of the spec on which the new one is based."""
     @_builtins.property
     def stacks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -540,11 +554,17 @@ class StartOperationRequest(_message.Message):
 
     @_builtins.property
     def spec(self) -> _specs_pb2.ServiceSpec:
-        """START: a service to create, or for an admin the new spec of the only service above."""
+        """START: a service to create, or for an admin the new spec of the only service above.
+        SERVICE_CHANGE: the new spec of that service, which is rolled back if it fails.
+        """
 
     @_builtins.property
     def slots(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """START: of the services, start only these replicas. A stopped service has no tasks to name."""
+
+    @_builtins.property
+    def all_service_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The services that the name `all` stands for."""
 
     def __init__(
         self,
@@ -558,10 +578,13 @@ class StartOperationRequest(_message.Message):
         spec: _specs_pb2.ServiceSpec | None = ...,
         all_at_once: _builtins.bool = ...,
         slots: _abc.Iterable[_builtins.int] | None = ...,
+        all_service_ids: _abc.Iterable[_builtins.str] | None = ...,
+        started_by: _builtins.str = ...,
+        spec_version: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["spec", b"spec"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "all_at_once", b"all_at_once", "id", b"id", "service_ids", b"service_ids", "slots", b"slots", "spec", b"spec", "stacks", b"stacks", "task_ids", b"task_ids", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "all_at_once", b"all_at_once", "all_service_ids", b"all_service_ids", "id", b"id", "service_ids", b"service_ids", "slots", b"slots", "spec", b"spec", "spec_version", b"spec_version", "stacks", b"stacks", "started_by", b"started_by", "task_ids", b"task_ids", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -667,6 +690,7 @@ class StartDeploymentResponse(_message.Message):
     DEPLOYMENT_FIELD_NUMBER: _builtins.int
     OTHER_FIELD_NUMBER: _builtins.int
     MIGRATION_FIELD_NUMBER: _builtins.int
+    DIFFERENCES_FIELD_NUMBER: _builtins.int
     migration: _builtins.str
     """The name of a service whose running task the deployment would interrupt."""
     @_builtins.property
@@ -675,16 +699,21 @@ class StartDeploymentResponse(_message.Message):
     def other(self) -> Global___Deployment:
         """A deployment that is active, or that ran after the specs were prepared."""
 
+    @_builtins.property
+    def differences(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """For a SERVICE_CHANGE with a spec: one line for each setting that it changes."""
+
     def __init__(
         self,
         *,
         deployment: Global___Deployment | None = ...,
         other: Global___Deployment | None = ...,
         migration: _builtins.str = ...,
+        differences: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["deployment", b"deployment", "migration", b"migration", "other", b"other", "result", b"result"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["deployment", b"deployment", "migration", b"migration", "other", b"other", "result", b"result"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["deployment", b"deployment", "differences", b"differences", "migration", b"migration", "other", b"other", "result", b"result"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_result: _TypeAlias = _typing.Literal["deployment", "other", "migration"]  # noqa: Y015
     _WhichOneofArgType_result: _TypeAlias = _typing.Literal["result", b"result"]  # noqa: Y015

@@ -30,11 +30,14 @@ class Target(_message.Message):
     IS_STACK_FIELD_NUMBER: _builtins.int
     SERVICE_IDS_FIELD_NUMBER: _builtins.int
     TASK_ID_FIELD_NUMBER: _builtins.int
+    IS_ALL_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The full name."""
     is_stack: _builtins.bool
     task_id: _builtins.str
     """For a replica, its current task."""
+    is_all: _builtins.bool
+    """Set for `all`, if it stands for every program."""
     @_builtins.property
     def service_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -44,10 +47,11 @@ class Target(_message.Message):
         is_stack: _builtins.bool = ...,
         service_ids: _abc.Iterable[_builtins.str] | None = ...,
         task_id: _builtins.str = ...,
+        is_all: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_stack", b"is_stack", "name", b"name", "service_ids", b"service_ids", "task_id", b"task_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_all", b"is_all", "is_stack", b"is_stack", "name", b"name", "service_ids", b"service_ids", "task_id", b"task_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -80,9 +84,12 @@ class GetTargetsResponse(_message.Message):
     TARGETS_FIELD_NUMBER: _builtins.int
     NODE_ID_FIELD_NUMBER: _builtins.int
     HOSTNAME_FIELD_NUMBER: _builtins.int
+    USER_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node to which the client is connected."""
     hostname: _builtins.str
+    user: _builtins.str
+    """The user who runs the manager, and so the default user of host processes."""
     @_builtins.property
     def targets(self) -> _containers.RepeatedCompositeFieldContainer[Global___Target]: ...
     def __init__(
@@ -91,14 +98,71 @@ class GetTargetsResponse(_message.Message):
         targets: _abc.Iterable[Global___Target] | None = ...,
         node_id: _builtins.str = ...,
         hostname: _builtins.str = ...,
+        user: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["hostname", b"hostname", "node_id", b"node_id", "targets", b"targets"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["hostname", b"hostname", "node_id", b"node_id", "targets", b"targets", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GetTargetsResponse: _TypeAlias = GetTargetsResponse  # noqa: Y015
+
+@_typing.final
+class GetStartedProgramRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetStartedProgramRequest: _TypeAlias = GetStartedProgramRequest  # noqa: Y015
+
+@_typing.final
+class GetStartedProgramResponse(_message.Message):
+    """Empty if the name is free."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SERVICE_ID_FIELD_NUMBER: _builtins.int
+    SPEC_VERSION_FIELD_NUMBER: _builtins.int
+    SPEC_JSON_FIELD_NUMBER: _builtins.int
+    HAS_PROBLEM_FIELD_NUMBER: _builtins.int
+    STARTED_BY_FIELD_NUMBER: _builtins.int
+    service_id: _builtins.str
+    spec_version: _builtins.int
+    spec_json: _builtins.str
+    """The spec with which it would run on the client's node. It is in protobuf's own JSON mapping,
+    which a client can edit and send back without loading protobuf.
+    """
+    has_problem: _builtins.bool
+    started_by: _builtins.str
+    """The user and directory of the command that created it, as in the label `swarmd.started-by`."""
+    def __init__(
+        self,
+        *,
+        service_id: _builtins.str = ...,
+        spec_version: _builtins.int = ...,
+        spec_json: _builtins.str = ...,
+        has_problem: _builtins.bool = ...,
+        started_by: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["has_problem", b"has_problem", "service_id", b"service_id", "spec_json", b"spec_json", "spec_version", b"spec_version", "started_by", b"started_by"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetStartedProgramResponse: _TypeAlias = GetStartedProgramResponse  # noqa: Y015
 
 @_typing.final
 class Program(_message.Message):
@@ -256,8 +320,11 @@ class ListProgramsRequest(_message.Message):
 
     NAMES_FIELD_NUMBER: _builtins.int
     NODE_ID_FIELD_NUMBER: _builtins.int
+    FIRST_OUTPUT_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node for `local_states`, if they are needed."""
+    first_output: _builtins.bool
+    """Return the first lines of the newest task in `details.output`, instead of the last lines."""
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Empty means all."""
@@ -267,10 +334,11 @@ class ListProgramsRequest(_message.Message):
         *,
         names: _abc.Iterable[_builtins.str] | None = ...,
         node_id: _builtins.str = ...,
+        first_output: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "node_id", b"node_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_output", b"first_output", "names", b"names", "node_id", b"node_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -44,6 +44,11 @@ class ProgramsStub:
                 request_serializer=swarmd_dot_api_dot_protos_dot_programs__pb2.ListProgramsRequest.SerializeToString,
                 response_deserializer=swarmd_dot_api_dot_protos_dot_programs__pb2.ListProgramsResponse.FromString,
                 _registered_method=True)
+        self.GetStartedProgram = channel.unary_unary(
+                '/swarmd.v1.Programs/GetStartedProgram',
+                request_serializer=swarmd_dot_api_dot_protos_dot_programs__pb2.GetStartedProgramRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_programs__pb2.GetStartedProgramResponse.FromString,
+                _registered_method=True)
         self.ListEvents = channel.unary_unary(
                 '/swarmd.v1.Programs/ListEvents',
                 request_serializer=swarmd_dot_api_dot_protos_dot_programs__pb2.ListEventsRequest.SerializeToString,
@@ -67,6 +72,14 @@ class ProgramsServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetStartedProgram(self, request, context):
+        """Returns the program that `start NAME -- COMMAND` would change. Fails if another command
+        created it, or if it runs on another node. Since 0.7.0.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListEvents(self, request, context):
         """Lists what happened to services, oldest first.
         """
@@ -86,6 +99,11 @@ def add_ProgramsServicer_to_server(servicer, server):
                     servicer.ListPrograms,
                     request_deserializer=swarmd_dot_api_dot_protos_dot_programs__pb2.ListProgramsRequest.FromString,
                     response_serializer=swarmd_dot_api_dot_protos_dot_programs__pb2.ListProgramsResponse.SerializeToString,
+            ),
+            'GetStartedProgram': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetStartedProgram,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_programs__pb2.GetStartedProgramRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_programs__pb2.GetStartedProgramResponse.SerializeToString,
             ),
             'ListEvents': grpc.unary_unary_rpc_method_handler(
                     servicer.ListEvents,
@@ -147,6 +165,33 @@ class Programs:
             '/swarmd.v1.Programs/ListPrograms',
             swarmd_dot_api_dot_protos_dot_programs__pb2.ListProgramsRequest.SerializeToString,
             swarmd_dot_api_dot_protos_dot_programs__pb2.ListProgramsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetStartedProgram(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/swarmd.v1.Programs/GetStartedProgram',
+            swarmd_dot_api_dot_protos_dot_programs__pb2.GetStartedProgramRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_programs__pb2.GetStartedProgramResponse.FromString,
             options,
             channel_credentials,
             insecure,

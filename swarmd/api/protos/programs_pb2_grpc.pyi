@@ -34,6 +34,10 @@ class ProgramsStub:
     GetTargets: _grpc.UnaryUnaryMultiCallable[_programs_pb2.GetTargetsRequest, _programs_pb2.GetTargetsResponse]
     """Fails if any name is empty, unknown or ambiguous."""
     ListPrograms: _grpc.UnaryUnaryMultiCallable[_programs_pb2.ListProgramsRequest, _programs_pb2.ListProgramsResponse]
+    GetStartedProgram: _grpc.UnaryUnaryMultiCallable[_programs_pb2.GetStartedProgramRequest, _programs_pb2.GetStartedProgramResponse]
+    """Returns the program that `start NAME -- COMMAND` would change. Fails if another command
+    created it, or if it runs on another node. Since 0.7.0.
+    """
     ListEvents: _grpc.UnaryUnaryMultiCallable[_programs_pb2.ListEventsRequest, _programs_pb2.ListEventsResponse]
     """Lists what happened to services, oldest first."""
 
@@ -43,6 +47,10 @@ class ProgramsAsyncStub(ProgramsStub):
     GetTargets: _aio.UnaryUnaryMultiCallable[_programs_pb2.GetTargetsRequest, _programs_pb2.GetTargetsResponse]  # type: ignore[assignment]
     """Fails if any name is empty, unknown or ambiguous."""
     ListPrograms: _aio.UnaryUnaryMultiCallable[_programs_pb2.ListProgramsRequest, _programs_pb2.ListProgramsResponse]  # type: ignore[assignment]
+    GetStartedProgram: _aio.UnaryUnaryMultiCallable[_programs_pb2.GetStartedProgramRequest, _programs_pb2.GetStartedProgramResponse]  # type: ignore[assignment]
+    """Returns the program that `start NAME -- COMMAND` would change. Fails if another command
+    created it, or if it runs on another node. Since 0.7.0.
+    """
     ListEvents: _aio.UnaryUnaryMultiCallable[_programs_pb2.ListEventsRequest, _programs_pb2.ListEventsResponse]  # type: ignore[assignment]
     """Lists what happened to services, oldest first."""
 
@@ -61,6 +69,16 @@ class ProgramsServicer(metaclass=_abc_1.ABCMeta):
         request: _programs_pb2.ListProgramsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_programs_pb2.ListProgramsResponse, _abc.Awaitable[_programs_pb2.ListProgramsResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def GetStartedProgram(
+        self,
+        request: _programs_pb2.GetStartedProgramRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_programs_pb2.GetStartedProgramResponse, _abc.Awaitable[_programs_pb2.GetStartedProgramResponse]]:
+        """Returns the program that `start NAME -- COMMAND` would change. Fails if another command
+        created it, or if it runs on another node. Since 0.7.0.
+        """
 
     @_abc_1.abstractmethod
     def ListEvents(

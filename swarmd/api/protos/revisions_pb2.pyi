@@ -359,6 +359,7 @@ class StackHistory(_message.Message):
     REMOVED_FIELD_NUMBER: _builtins.int
     RETIRED_SECRETS_FIELD_NUMBER: _builtins.int
     DIRECTORY_FIELD_NUMBER: _builtins.int
+    FILE_CHOICES_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """Derived from the name."""
     name: _builtins.str
@@ -376,6 +377,8 @@ class StackHistory(_message.Message):
     def retired_secrets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """Hashes of the secret values that an operator has replaced or removed. No call returns them."""
 
+    @_builtins.property
+    def file_choices(self) -> Global___FileChoices: ...
     def __init__(
         self,
         *,
@@ -386,14 +389,69 @@ class StackHistory(_message.Message):
         removed: _abc.Mapping[_builtins.str, Global___StackHistory.RemovedService] | None = ...,
         retired_secrets: _abc.Iterable[_builtins.bytes] | None = ...,
         directory: _builtins.str = ...,
+        file_choices: Global___FileChoices | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["meta", b"meta"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["file_choices", b"file_choices", "meta", b"meta"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "id", b"id", "meta", b"meta", "name", b"name", "removed", b"removed", "retired_secrets", b"retired_secrets", "revisions", b"revisions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "file_choices", b"file_choices", "id", b"id", "meta", b"meta", "name", b"name", "removed", b"removed", "retired_secrets", b"retired_secrets", "revisions", b"revisions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___StackHistory: _TypeAlias = StackHistory  # noqa: Y015
+
+@_typing.final
+class FileChoices(_message.Message):
+    """The files beside a Compose file that `deploy` reads for a stack. Since 0.7.0."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class Choice(_message.Message):
+        """Paths that are absolute or relative to the Compose file. None means that the user declined."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        PATHS_FIELD_NUMBER: _builtins.int
+        @_builtins.property
+        def paths(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+        def __init__(
+            self,
+            *,
+            paths: _abc.Iterable[_builtins.str] | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["paths", b"paths"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    ENV_FILES_FIELD_NUMBER: _builtins.int
+    OVERRIDE_FIELD_NUMBER: _builtins.int
+    LAST_READ_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def env_files(self) -> Global___FileChoices.Choice:
+        """Each is unset until the user has chosen."""
+
+    @_builtins.property
+    def override(self) -> Global___FileChoices.Choice: ...
+    @_builtins.property
+    def last_read(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The optional files that the last deployment read. Dropping one is a reason to ask."""
+
+    def __init__(
+        self,
+        *,
+        env_files: Global___FileChoices.Choice | None = ...,
+        override: Global___FileChoices.Choice | None = ...,
+        last_read: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["env_files", b"env_files", "override", b"override"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["env_files", b"env_files", "last_read", b"last_read", "override", b"override"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FileChoices: _TypeAlias = FileChoices  # noqa: Y015
 
 @_typing.final
 class ListRevisionsRequest(_message.Message):
@@ -511,6 +569,7 @@ class ListStackRevisionsResponse(_message.Message):
     PROBLEMS_FIELD_NUMBER: _builtins.int
     WARNING_FIELD_NUMBER: _builtins.int
     DIRECTORY_FIELD_NUMBER: _builtins.int
+    FILE_CHOICES_FIELD_NUMBER: _builtins.int
     warning: _builtins.str
     directory: _builtins.str
     """As in StackHistory."""
@@ -520,6 +579,8 @@ class ListStackRevisionsResponse(_message.Message):
     def problems(self) -> _containers.ScalarMap[_builtins.int, _builtins.str]:
         """As in ListRevisionsResponse."""
 
+    @_builtins.property
+    def file_choices(self) -> Global___FileChoices: ...
     def __init__(
         self,
         *,
@@ -527,10 +588,11 @@ class ListStackRevisionsResponse(_message.Message):
         problems: _abc.Mapping[_builtins.int, _builtins.str] | None = ...,
         warning: _builtins.str = ...,
         directory: _builtins.str = ...,
+        file_choices: Global___FileChoices | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["file_choices", b"file_choices"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "problems", b"problems", "revisions", b"revisions", "warning", b"warning"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "file_choices", b"file_choices", "problems", b"problems", "revisions", b"revisions", "warning", b"warning"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

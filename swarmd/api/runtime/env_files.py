@@ -104,15 +104,23 @@ def merge_dotenv(
     files: Iterable[tuple[str, bytes]],
     environment: Mapping[str, str],
     warn: Callable[[str], object],
+    *,
+    prefers_files: bool = False,
 ) -> dict[str, str]:
     """Return the variables of a user's `.env` files, or raise InvalidArgumentError.
 
     As in Compose, `${NAME}` comes from the environment or else an earlier line, or it is empty.
+    With `prefers_files`, an earlier line comes first.
     """
     variables: dict[str, str] = {}
+    known = (
+        ChainMap(variables, {**environment})
+        if prefers_files
+        else ChainMap({**environment}, variables)
+    )
     for source, data in files:
         unset: set[str] = set()
-        _assign(data, source, variables, Expander(ChainMap({**environment}, variables), unset.add))
+        _assign(data, source, variables, Expander(known, unset.add))
         for name in sorted(unset):
             warn(f"{source}: {name} is not set: using an empty string")
     return variables

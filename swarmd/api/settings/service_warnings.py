@@ -24,6 +24,7 @@ _NETWORK_OPTIONS: Final = (
     _MTU,
     "com.docker.network.driver.overlay.vxlanid_list",
 )
+_OWN_LABELS: Final = frozenset({labels.STOPPED, labels.STARTED_BY, labels.ENV_FILE_NAMES})
 
 
 def of_spec(spec: api.ServiceSpec) -> list[str]:
@@ -53,7 +54,7 @@ def of_network(network: api.Network) -> Iterator[str]:
 
 def _labels(spec: api.ServiceSpec) -> Iterator[str]:
     service, container = spec.annotations.labels, spec.task.container.labels
-    for label in sorted({*service, *container} - {labels.STOPPED}):
+    for label in sorted({*service, *container} - _OWN_LABELS):
         option = options.BY_LABEL.get(label)
         if option is None:
             if (

@@ -43,3 +43,26 @@ def test_exact_name_wins(typed, name, count):
 def test_invalid_name(typed, message):
     with pytest.raises(SwarmError, match=message):
         NAMES.resolve(typed)
+
+
+def test_prefix_selects_the_stack_or_the_service():
+    stack, service = NAMES.resolve("stack/ci"), NAMES.resolve("service/ci.2")
+    assert (stack.name, stack.is_stack, service.name, service.is_stack) == (
+        "ci",
+        True,
+        "ci.2",
+        False,
+    )
+    for typed in ("stack/web", "service/blog", "stack/", "service/"):
+        with pytest.raises(SwarmError, match="no program is named"):
+            NAMES.resolve(typed)
+
+
+@pytest.mark.parametrize("name", ["all", "all_web", "shop_all"])
+def test_all_yields_to_anything_with_that_name(name):
+    assert len(NAMES.resolve_any("all").services) == 7
+    services = [
+        builders.service(item, labels={labels.STACK: item.rpartition("_")[0]})
+        for item in (name, "other")
+    ]
+    assert Names(services).resolve_any("all").services == services[:1]

@@ -213,6 +213,8 @@ LABELS: Final[Mapping[str, Rule]] = {
     labels.STACK: rules.check_stack_label,
     "com.docker.stack.image": allow,
     labels.STOPPED: allow,
+    labels.STARTED_BY: allow,  # it prevents mistakes, and grants nothing
+    labels.ENV_FILE_NAMES: allow,
     labels.CRONJOB: allow,
     labels.VERSION_OF: allow,  # `specs` checks it with the name
     labels.ONE_OFF: AdminOnly(),

@@ -156,6 +156,7 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
         "GetTargets": _FILTERED,  # these two resolve names among the visible services
         "ListPrograms": _FILTERED,
         "ListEvents": Rule(in_stack(_VIEWER)),
+        "GetStartedProgram": Rule(cluster_wide(_DEPLOYER)),  # its spec is not redacted
     },
     "Proxy": {
         "FollowSites": _ADMIN,

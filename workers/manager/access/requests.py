@@ -213,9 +213,11 @@ def start_operation(request: Request) -> None:
     for stack in message.stacks:
         request.require(Grant.OPERATOR, stack)
     if message.HasField("spec"):
-        role = Grant.ADMIN if message.service_ids else Grant.DEPLOYER
+        is_replacement = message.service_ids and message.action != Deployment.SERVICE_CHANGE
+        role = Grant.ADMIN if is_replacement else Grant.DEPLOYER
         request.require(role, stack_of(message.spec.annotations))
-        _deploy(request, message.spec, None)
+        request.require_for_objects(role)
+        _deploy(request, message.spec, next(targets.find(request.tx, message), None))
         _check_replicas(request, message.spec)
     if message.action != Deployment.STOP:  # a service without replicas may get one
         named = filter(None, map(request.tx.services.get, message.service_ids))

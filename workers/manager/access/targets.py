@@ -29,13 +29,21 @@ _KINDS: Final = ("service", "task", "secret", "config", "network", "volume")
 _TABLE_BY_FIELD: Final = {
     **{f"{kind}_id": f"{kind}s" for kind in _KINDS},
     **dict.fromkeys(
-        ("service_ids", "removed_service_ids", "omitted_service_ids", "services"), "services"
+        (
+            "service_ids",
+            "all_service_ids",
+            "removed_service_ids",
+            "omitted_service_ids",
+            "services",
+        ),
+        "services",
     ),
     "task_ids": "tasks",
 }
 _VERBS: Final = {
     "GetDeploymentCheck": "deploy stack",
     "GetSecretMatch": "compare secret",
+    "GetStartedProgram": "start a command as",
     "GetPreview": "preview a deployment",
     "Take": "take a backup",
     "Upload": "upload an artifact",

@@ -68,6 +68,7 @@ class ReleasesApi(ReleasesServicer):
             problems=_non_empty(problems),
             warning=_recording_warning(tx),
             directory=stack.directory,
+            file_choices=stack.file_choices,
         )
 
     async def RestoreService(

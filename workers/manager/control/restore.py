@@ -73,7 +73,12 @@ def _members(
     return {name: item and secret_rotation.keep(tx, item, secrets) for name, item in found.items()}
 
 
-def restore_service(tx: WriteTx, service: api.Service, note: RevisionNote) -> bool:
+def restore_service(
+    tx: WriteTx,
+    service: api.Service,
+    note: RevisionNote,
+    target: Deployment.Checkpoint | None = None,
+) -> bool:
     """Restore revision `note.restored`, and return whether that changed the service."""
     subject, number = f"service {service.spec.annotations.name}", note.restored
     history = retention.select(tx, service_history.read(tx, service))
@@ -84,7 +89,7 @@ def restore_service(tx: WriteTx, service: api.Service, note: RevisionNote) -> bo
         secrets = secret_rotation.of_service(tx, service, times.seconds(note.time))
         revision = secret_rotation.keep(tx, revision, secrets)
     _check_restorable(subject, number, find_problem(tx, revision))
-    return _restore(tx, service, revision, note, Deployment.Checkpoint())
+    return _restore(tx, service, revision, note, target or Deployment.Checkpoint())
 
 
 def read_stack(tx: ReadTx, name: str, now: float) -> StackHistory:
@@ -140,7 +145,7 @@ def restore_stack(
         current[key] = service.spec
         if key in members and members[key].spec.WhichOneof("mode") == services.mode(service):
             existing[key] = service
-            _check_restorable(subject, number, _find_placement_problem(tx, service, members[key]))
+            _check_restorable(subject, number, find_placement_problem(tx, service, members[key]))
         elif key not in skipped:  # this comes first, because it releases names and ports
             record_removal(tx, service, note)
             response.removed[service.id] = key
@@ -182,7 +187,7 @@ def changes_service(
     return not is_same or _with_state(service.spec, target) != service.spec
 
 
-def _find_placement_problem(tx: ReadTx, service: api.Service, revision: Revision) -> str:
+def find_placement_problem(tx: ReadTx, service: api.Service, revision: Revision) -> str:
     """Describe a rollback that would leave a service without any node, or return ""."""
     current, restored = (stopping.started(item.spec).task for item in (service, revision))
     if current.placement == restored.placement or services.is_per_node(service):

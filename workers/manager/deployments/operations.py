@@ -38,7 +38,8 @@ def plan(tx: ReadTx, request: StartOperationRequest, deployment: Deployment) -> 
     named = [service_writes.get_service(tx, key) for key in dict.fromkeys(request.service_ids)]
     stacks = list(dict.fromkeys(request.stacks))
     of_stacks = [item for stack in stacks for item in _of_stack(tx, stack, deployment)]
-    whole = {name_of(service): service for service in (*of_stacks, *named)}
+    of_all = _of_all(tx, request.all_service_ids, deployment)
+    whole = {name_of(service): service for service in (*of_all, *of_stacks, *named)}
     for step, service in _in_order(whole, request.action):
         for member in _members(tx, service, deployment):
             member.step, member.all_at_once = step, request.all_at_once
@@ -60,7 +61,14 @@ def plan(tx: ReadTx, request: StartOperationRequest, deployment: Deployment) -> 
             parts[member.name] = member
     deployment.members.extend(parts.values())
     involved = (service_writes.get_service(tx, item.service_id) for item in deployment.members)
-    describe(deployment, [*stacks, *map(name_of, named), *parts], involved)
+    names = ["all"] if of_all else [*stacks, *map(name_of, named), *parts]
+    describe(deployment, names, involved)
+
+
+def whole_stacks(tx: ReadTx, request: StartOperationRequest) -> set[str]:
+    """Return the stacks that the request names, also as a part of `all`."""
+    of_all = filter(None, map(tx.services.get, request.all_service_ids))
+    return {*request.stacks, *filter(None, (stack_history.stack_of(item.spec) for item in of_all))}
 
 
 def describe(deployment: Deployment, names: Sequence[str], involved: Iterable[api.Service]) -> None:
@@ -96,18 +104,42 @@ def _plan_replacement(
 
 
 def _of_stack(tx: ReadTx, stack: str, deployment: Deployment) -> list[api.Service]:
-    """Return the services to change. A restart starts a stack only if all of it is stopped."""
     if not (stack and (members := stack_history.list_services(tx, stack))):
         raise NotFoundError("stack", stack)
+    return _of_group(members, stack, deployment)
+
+
+def _of_all(tx: ReadTx, service_ids: Sequence[str], deployment: Deployment) -> list[api.Service]:
+    if not service_ids:
+        return []
+    members = [service_writes.get_service(tx, key) for key in dict.fromkeys(service_ids)]
+    return _of_group(members, "the cluster", deployment, starts_programs=True)
+
+
+def _of_group(
+    members: list[api.Service],
+    subject: str,
+    deployment: Deployment,
+    *,
+    starts_programs: bool = False,
+) -> list[api.Service]:
+    """Return the services to change. A restart starts a group only if all of it is stopped.
+
+    With `starts_programs`, as in `supervisorctl restart all`, only jobs can stay stopped.
+    """
     if deployment.action != Deployment.RESTART:
         return members
+    programs = [item for item in members if not services.is_job(item)]
+    running = [item for item in programs if not stopping.is_stopped(item.spec)]
     stopped = [item for item in members if stopping.is_stopped(item.spec)]
-    running = [item for item in members if not services.is_job(item) and item not in stopped]
-    if running and stopped:
-        deployment.warnings.append(f"still stopped: {', '.join(sorted(map(name_of, stopped)))}")
     if not (running or stopped):
-        raise FailedPreconditionError(f"{stack} has only jobs: name the job to run again")
-    return running or stopped
+        raise FailedPreconditionError(f"{subject} has only jobs: name the job to run again")
+    if not running:
+        return stopped
+    selected = programs if starts_programs else running
+    if skipped := {*map(name_of, stopped)} - {*map(name_of, selected)}:
+        deployment.warnings.append(f"still stopped: {', '.join(sorted(skipped))}")
+    return selected
 
 
 def _in_order(

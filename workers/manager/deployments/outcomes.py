@@ -11,7 +11,7 @@ from swarmd.api.protos.revisions_pb2 import RevisionNote, StackRevision
 from swarmd.api.releases import deployments, payload_versions
 from swarmd.store import WriteTx, by
 from workers.manager.control import restore
-from workers.manager.deployments import changes, halting, statuses, tracking
+from workers.manager.deployments import changes, halting, program_changes, statuses, tracking
 from workers.manager.history import (
     migrations,
     recording,
@@ -100,7 +100,10 @@ def fail(
         _end(tx, deployment, Deployment.FAILED, now, rng)
         return
     _enter(tx, deployment, Deployment.ROLLING_BACK, now)
-    _restore_checkpoint(tx, deployment, now, rng)
+    if deployment.action == Deployment.SERVICE_CHANGE:
+        program_changes.roll_back(tx, deployment, now)
+    else:
+        _restore_checkpoint(tx, deployment, now, rng)
 
 
 def abandon(

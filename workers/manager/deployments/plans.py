@@ -7,7 +7,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import services, times
+from swarmd.api import labels, services, times
 from swarmd.api.lifecycle import dependencies, manual_changes, stopping, switching
 from swarmd.api.networking import domains
 from swarmd.api.protos.deployments_pb2 import (
@@ -29,6 +29,7 @@ from workers.manager.deployments import (
     excuses,
     operations,
     outcomes,
+    program_changes,
     removals,
     rotation_checks,
     service_changes,
@@ -98,6 +99,7 @@ class Plan:
     operation: Operation | None = None
     deployment: Deployment = field(default_factory=Deployment)
     specs: dict[str, api.ServiceSpec] = field(default_factory=dict)
+    differences: list[str] = field(default_factory=list)
 
     def begin(self, origin: api.Service.Origin) -> None:
         """Store the deployment with its first changes. Raise Blocked if it has to wait."""
@@ -123,6 +125,8 @@ class Plan:
             service_changes.plan(tx, self.operation, deployment, self.now)
         elif isinstance(self.operation, StartRemovalRequest):
             removals.plan(tx, self.operation, deployment)
+        elif self.operation and request.action == Deployment.SERVICE_CHANGE:
+            self._plan_program_change(self.operation)
         elif kind := rotation_checks.KINDS.get(request.action):
             self._plan_rotation(kind)
         elif request.action in deployments.OPERATIONS:
@@ -135,21 +139,32 @@ class Plan:
         if request.action != Deployment.REMOVAL or all(item.pending for item in deployment.members):
             changes.apply_pending(tx, deployment, self.specs, self.now, self.rng)
         if request.directory and request.action == Deployment.DEPLOY:
-            self._record_directory()
+            self._record_source()
         tx.deployments.create(deployment)
         self._delete_old()
 
     def _plan_operation(self, operation: StartOperationRequest) -> None:
         if operation.action != Deployment.RESTART:
-            self._lock(map(deployments.stack_lock, operation.stacks))
+            self._lock(map(deployments.stack_lock, operations.whole_stacks(self.tx, operation)))
         operations.plan(self.tx, operation, self.deployment)
+        if operation.started_by:
+            operation.spec.annotations.labels[labels.STARTED_BY] = operation.started_by
+            env_formats.select_for_new_secrets(self.tx, operation.spec)
         if operation.HasField("spec"):
             self.specs[operation.spec.annotations.name] = operation.spec
 
-    def _record_directory(self) -> None:
-        history = stack_history.read(self.tx, self.request.subject)
-        if history.revisions and history.directory != self.request.directory:
-            history.directory = self.request.directory[:_MAX_PATH_CHARS]
+    def _plan_program_change(self, operation: StartOperationRequest) -> None:
+        self.differences = program_changes.plan(self.tx, operation, self.deployment, self.now)
+        if self.deployment.action == Deployment.SERVICE_CHANGE:
+            self.specs[self.deployment.subject] = operation.spec
+
+    def _record_source(self) -> None:
+        request, history = self.request, stack_history.read(self.tx, self.request.subject)
+        has_choices = request.HasField("file_choices")
+        if history.revisions and (has_choices or history.directory != request.directory):
+            history.directory = request.directory[:_MAX_PATH_CHARS]
+            if has_choices:
+                history.file_choices.CopyFrom(request.file_choices)
             recording.store_stack(self.tx, history)
 
     def _lock(self, locks: Iterable[str]) -> None:

@@ -38,6 +38,7 @@ _MIN_WAIT_SECONDS: Final = 0.5
 _MAX_WAIT_SECONDS: Final = 3.0
 _WAIT_SECONDS_PER_REPLICA: Final = 0.005
 _MAX_PROGRESS: Final = 20
+_MAX_CHOICES_BYTES: Final = 8192
 
 
 class DeploymentsApi(DeploymentsServicer):
@@ -53,6 +54,10 @@ class DeploymentsApi(DeploymentsServicer):
     ) -> messages.StartDeploymentResponse:
         if not (request.subject and Deployment.DEPLOY <= request.action < Deployment.RESTART):
             raise InvalidArgumentError("a deployment needs a known action and a subject")
+        if request.file_choices.ByteSize() > _MAX_CHOICES_BYTES:
+            raise InvalidArgumentError(
+                f"the paths of --env-file have over {_MAX_CHOICES_BYTES} bytes: use fewer files"
+            )
         # A large deployment takes several transactions, which must not depend on the client.
         return await asyncio.shield(self._start(request, context))
 
@@ -60,7 +65,10 @@ class DeploymentsApi(DeploymentsServicer):
         self, request: messages.StartOperationRequest, context: Context
     ) -> messages.StartDeploymentResponse:
         others = request.service_ids[request.HasField("spec") :]
-        has_targets = bool(request.stacks or others or request.task_ids)
+        has_targets = bool(request.stacks or others or request.task_ids or request.all_service_ids)
+        is_change = request.action == Deployment.SERVICE_CHANGE
+        if is_change and request.service_ids and request.started_by and not has_targets:
+            return await self._operate(request.action, request, context, _CHANGE_KIND)
         actions = deployments.OPERATIONS if has_targets else (Deployment.START,)
         if request.action not in actions or has_targets == request.HasField("spec"):
             raise InvalidArgumentError("an operation needs an action, and either targets or a spec")
@@ -105,15 +113,16 @@ class DeploymentsApi(DeploymentsServicer):
             raise InvalidArgumentError("the timeout must be a number of seconds, or 0 for none")
         origin = service_writes.get_origin(self._store.view(), context)
 
-        def begin(tx: WriteTx) -> tuple[Deployment, dict[str, api.ServiceSpec]]:
-            if (known := tx.deployments.get(request.id)) is not None:
-                return known, {}  # the client did not receive the first response
+        def begin(tx: WriteTx) -> plans.Plan:
             plan = plans.Plan(tx, request, self._clock.now(), self._rng, operation)
-            plan.begin(origin)
-            return plan.deployment, plan.specs
+            if (known := tx.deployments.get(request.id)) is not None:
+                plan.deployment = known  # the client did not receive the first response
+            else:
+                plan.begin(origin)
+            return plan
 
         try:
-            deployment, specs = await self._store.update(begin)
+            plan = await self._store.update(begin)
         except plans.Blocked as blocked:
             return blocked.response
         except SwarmError as error:
@@ -121,12 +130,13 @@ class DeploymentsApi(DeploymentsServicer):
                 with contextlib.suppress(SwarmError):  # the client needs the first error
                     await self._store.update(partial(self._reject, request.subject))
             raise
+        deployment, specs = plan.deployment, plan.specs
         while specs and _has_unstored_specs(deployment):
             try:
                 deployment = await self._store.update(partial(self._store_next, request.id, specs))
             except SwarmError as error:
                 deployment = await self._store.update(partial(self._fail, request.id, str(error)))
-        return messages.StartDeploymentResponse(deployment=deployment)
+        return messages.StartDeploymentResponse(deployment=deployment, differences=plan.differences)
 
     async def GetDeploymentCheck(
         self, request: messages.GetDeploymentCheckRequest, context: Context

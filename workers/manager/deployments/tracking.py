@@ -34,6 +34,7 @@ BLOCKED_SECONDS: Final = 600.0
 """A deployment fails if a task reports for this long why it cannot start."""
 _UNSTORED_SECONDS: Final = 60.0
 _ORCHESTRATOR_SECONDS: Final = 2.0  # the time allowed for creating a global service's tasks
+_TRIAL_SECONDS: Final = 5.0
 _GIVE_WAY_SECONDS: Final = 10.0
 _MAX_FAILURES: Final = 10
 _MAX_MESSAGE_CHARS: Final = 1_000
@@ -218,6 +219,8 @@ class Tracker:
         for member, status in excuses.apply(tx, deployment, current):
             statuses[member.name] = status
             verdict = self._confirm(tx, member, status, now)
+            if verdict is Verdict.CONVERGED and _is_on_trial(tx, deployment, status, now):
+                verdict = Verdict.WAITING
             if verdict is Verdict.CONVERGED:
                 self._converged.add(member.name)  # a later restart does not delay the others
             elif verdict is Verdict.FAILED:
@@ -257,6 +260,15 @@ class Tracker:
             since = self._monotonic - min(initial(), self._unobserved)
             known = self._periods[name, aspect] = value, since
         return self._monotonic - known[1]
+
+
+def _is_on_trial(tx: ReadTx, deployment: Deployment, status: Status, now: float) -> bool:
+    """Watch a changed command for longer than its first start, which had nothing to restore."""
+    can_roll_back = deployment.state == Deployment.RUNNING and deployment.checkpoint.revision
+    if deployment.action != Deployment.SERVICE_CHANGE or not can_roll_back:
+        return False
+    is_running = status.progress.goal == "running" and bool(status.progress.task_ids)
+    return is_running and _uptime(tx, status, now) < _TRIAL_SECONDS
 
 
 def _uptime(tx: ReadTx, status: Status, now: float) -> float:

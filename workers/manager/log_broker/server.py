@@ -1,7 +1,7 @@
 """The Logs service for subscribers and the LogBroker service for agents."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
 from functools import partial
 from random import Random
 from typing import Any, Final
@@ -40,7 +40,7 @@ class LogBroker(LogsServicer, LogBrokerServicer):
 
     async def SubscribeLogs(
         self, request: api.SubscribeLogsRequest, context: Any
-    ) -> AsyncIterator[api.SubscribeLogsMessage]:
+    ) -> AsyncGenerator[api.SubscribeLogsMessage, None]:
         """Stream log messages. Raises IncompleteError at the end if some are missing."""
         _check_request(request)
         subscription = Subscription(ids.new_id(self._rng), request.selector, request.options)

@@ -2,11 +2,13 @@
 
 import asyncio
 import contextlib
+import os
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks, times
+from swarmd.api.display import host_defaults
 from swarmd.api.protos.programs_pb2 import OutputLine, Program
 from swarmd.api.protos.stats_pb2 import StatsRequest, StatsResponse, TaskStats
 from swarmd.api.replicas.summary import Summary
@@ -15,6 +17,7 @@ from swarmd.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.rpc import task_stats
 from swarmd.rpc.node_calls import decode
+from swarmd.rpc.sockets import user_name
 from swarmd.store import ReadTx
 from workers.manager import log_tails
 from workers.manager.node_calls.server import NodeCallRelay
@@ -38,11 +41,14 @@ def describe(
     }
     is_complete = all(task.id in usage for task in running)  # a partial sum would mislead
     samples = [usage[task.id] for task in running if is_complete]
+    user, directory = container.user, container.dir
+    if images.is_host(container.image):
+        user, directory = host_defaults.describe(summary.service.spec, user_name(os.getuid()))
     return Program.Details(
         command=[*container.command, *container.args],
         image="" if images.is_host(container.image) else container.image.partition("@")[0],
-        user=container.user,
-        directory=container.dir,
+        user=user,
+        directory=directory,
         ports=sorted({port.published_port for port in summary.service.endpoint.ports} - {0}),
         hosts=sorted(hosts) if len(members) > 1 else (),
         release=events.release_name(tx, revision),
@@ -52,6 +58,12 @@ def describe(
         memory_bytes=sum(item.memory_bytes for item in samples),
         oom_kills=sum(item.oom_kills for item in samples),
     )
+
+
+def _by_start(candidates: Iterable[api.Task]) -> list[str]:
+    started = (task for task in candidates if task.status.state >= api.TaskState.STARTING)
+    ordered = sorted(started, key=lambda task: (tasks.is_running(task), tasks.created(task)))
+    return [task.id for task in ordered]
 
 
 class NodeReader:
@@ -79,12 +91,16 @@ class NodeReader:
 
     async def output(self, candidates: Iterable[api.Task]) -> list[OutputLine]:
         """Return the last lines of the tasks that have started most recently."""
-        started = (task for task in candidates if task.status.state >= api.TaskState.STARTING)
-        ordered = sorted(started, key=lambda task: (tasks.is_running(task), tasks.created(task)))
-        task_ids = [task.id for task in ordered[-_MAX_TAILS:]]
+        task_ids = _by_start(candidates)[-_MAX_TAILS:]
         return (
             await log_tails.read_tail(self._subscribe, task_ids, _NODE_SECONDS) if task_ids else []
         )
+
+    async def first_output(self, candidates: Iterable[api.Task]) -> list[OutputLine]:
+        """Return the first lines of the task that has started most recently."""
+        if not (task_ids := _by_start(candidates)):
+            return []
+        return await log_tails.read_head(self._subscribe, task_ids[-1], _NODE_SECONDS)
 
     async def usage(self, running: Collection[api.Task]) -> dict[str, TaskStats]:
         """Return the resource use by task ID."""

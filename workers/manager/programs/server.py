@@ -1,6 +1,7 @@
 """The Programs gRPC service."""
 
 import asyncio
+import os
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
@@ -20,11 +21,13 @@ from swarmd.api.replicas.summary import Summary
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, UnknownNameError
-from swarmd.store import Store
+from swarmd.rpc.sockets import user_name
+from swarmd.store import Store, by
+from swarmd.system.endpoint_variables import is_endpoint
 from workers.manager.access.permissions import Permissions, stack_of
 from workers.manager.log_tails import SubscribeLogs
 from workers.manager.node_calls.server import NodeCallRelay
-from workers.manager.programs import details, events, hosts
+from workers.manager.programs import details, events, hosts, started
 from workers.manager.states.cache import StateCache
 
 _MAX_NAMES: Final = 1000
@@ -58,8 +61,22 @@ class ProgramsApi(ProgramsServicer):
         node = self._store.view().nodes.get(context.caller.node_id) or api.Node()
         targets, _ = await self._resolve(request.names, context)
         return messages.GetTargetsResponse(
-            targets=targets, node_id=node.id, hostname=node.description.hostname
+            targets=targets,
+            node_id=node.id,
+            hostname=node.description.hostname,
+            user=user_name(os.getuid()),
         )
+
+    async def GetStartedProgram(
+        self, request: messages.GetStartedProgramRequest, context: Any
+    ) -> messages.GetStartedProgramResponse:
+        tx = self._store.view()
+        if not (found := tx.services.find(by.name(request.name))):
+            return messages.GetStartedProgramResponse()
+        response = started.describe(tx, found[0], context.caller.node_id)
+        for summary in await self._states.read(self._clock.now(), [response.service_id]):
+            response.has_problem |= summary.has_problem
+        return response
 
     async def ListPrograms(
         self, request: messages.ListProgramsRequest, context: Any
@@ -83,7 +100,8 @@ class ProgramsApi(ProgramsServicer):
         if request.names:
             additions.append(self._add_details(response.programs, selected))
         if request.names and len(selected) == 1:
-            additions.append(self._add_past(response.programs[0].details, selected[0]))
+            add = self._add_first_output if request.first_output else self._add_past
+            additions.append(add(response.programs[0].details, selected[0]))
         await asyncio.gather(*additions)
         return response
 
@@ -118,10 +136,17 @@ class ProgramsApi(ProgramsServicer):
                 f"{len(names)} names are too many: the limit is {_MAX_NAMES}"
             )
         known, targets, selected = Names(self._visible(context)), {}, []
-        for match in map(known.resolve, dict.fromkeys(names)):
-            service_ids = [service.id for service in match.services]
-            target = targets[match.name] = messages.Target(
-                name=match.name, is_stack=match.is_stack, service_ids=service_ids
+        for match in map(known.resolve_any, dict.fromkeys(names)):
+            service_ids = [
+                service.id
+                for service in match.services
+                if not (match.is_all and is_endpoint(service.spec.task.container.env))
+            ]
+            target = targets[match.name, match.is_stack] = messages.Target(
+                name=match.name,
+                is_stack=match.is_stack,
+                is_all=match.is_all,
+                service_ids=service_ids,
             )
             for summary in await self._states.read(self._clock.now(), service_ids):
                 if replica := _find_replica(summary, match):
@@ -162,6 +187,11 @@ class ProgramsApi(ProgramsServicer):
         )
         result.exits.extend(exits)
         result.output.extend(output)
+
+    async def _add_first_output(
+        self, result: messages.Program.Details, selection: _Selection
+    ) -> None:
+        result.output.extend(await self._nodes.first_output(selection.tasks))
 
     async def _with_causes(self, rows: Sequence[events.Row]) -> list[messages.ProgramEvent]:
         ended = {

@@ -131,6 +131,8 @@ def limits(task: api.Task, container: api.ContainerSpec, unavailable: Mapping[st
             reason = unavailable[controller]
             if os.strerror(errno.EACCES) in reason:
                 reason = f"requires a node that runs as root ({reason})"
+            if controller == "memory":
+                reason += "; --restart-memory works without a cgroup"
             raise RejectedError(f"{controller} limit: {reason}")
     return result
 
