@@ -70,7 +70,7 @@ def _select(programs: Sequence[Program], names: Sequence[str]) -> tuple[Fields, 
     known, rows, targets, unknown = Names(members), {}, [], []
     for name in names:
         try:
-            match = known.resolve(name)
+            match = known.resolve_any(name)
             for service in match.services:
                 row = _describe(by_id[service.id], match.replica)
                 rows[row["state"]["name"]] = row
@@ -78,7 +78,8 @@ def _select(programs: Sequence[Program], names: Sequence[str]) -> tuple[Fields, 
             unknown.append(name)
         else:
             service_ids = [service.id for service in match.services]
-            targets.append({"is_stack": match.is_stack, "service_ids": service_ids})
+            kind = {"is_stack": match.is_stack, "is_all": match.is_all}
+            targets.append(kind | {"service_ids": service_ids})
     return {"programs": list(rows.values()), "targets": targets}, unknown
 
 

@@ -13,6 +13,7 @@ from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.daily.logs import logs as program_logs
 from swarmd.ctl.json_client import names_argument
 from swarmd.ctl.logs.streaming import logs_options
+from swarmd.ctl.output.render import is_terminal
 from swarmd.node.plan import STOP_ORDER
 
 _NODE_LINES: Final = 100
@@ -32,8 +33,8 @@ _NODE_LINES: Final = 100
 def logs(ctx: click.Context, /, state_dir: Path, worker: str | None, **flags: Any) -> None:
     """Show the output of programs, or the log of swarmd
 
-    NAME is a stack, a service or a replica. On a terminal, the default is the last 100 lines of
-    each replica. Without a name, it is the last 100 lines of the node's own log.
+    NAME is a stack, a service, a replica or `all`. On a terminal, the default is the last 100 lines
+    of each replica. Without a name, it is the last 100 lines of the node's own log.
     """
     if flags["names"]:
         reject_flags(ctx, ["worker"], "applies to the node: omit it or the name")
@@ -44,4 +45,13 @@ def logs(ctx: click.Context, /, state_dir: Path, worker: str | None, **flags: An
     if ctx.get_parameter_source("tail") is ParameterSource.DEFAULT:
         flags["tail"] = _NODE_LINES
     text = sys.maxsize if flags["tail"] == "all" else flags["tail"]
-    node_log.show(state_dir, click.IntRange(min=0)(text, None, ctx), worker, follow=flags["follow"])
+    count = click.IntRange(min=0)(text, None, ctx)
+    if flags["follow"]:
+        _mention_programs()
+    node_log.show(state_dir, count, worker, follow=flags["follow"])
+    _mention_programs()
+
+
+def _mention_programs() -> None:
+    if is_terminal():
+        click.echo("This is the log of swarmd. For your programs, run `swarmd logs all`.", err=True)

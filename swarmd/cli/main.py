@@ -93,7 +93,7 @@ class RootGroup(AliasedGroup):
         self.format_commands(ctx, formatter)
         formatter.write_paragraph()
         formatter.write_text(
-            "Also see `swarmd --version`, and `swarmd run --help` for the options."
+            "For alerts and clusters, see `swarmctl`; for options, `swarmd run --help`."
         )
 
 

@@ -50,8 +50,8 @@ def status(
 
     The exit status is 0 if swarmd is ready, 3 if it is stopped and 4 otherwise.
 
-    NAME is a stack, a service or a replica. With a name or --check, the exit status is 4 if a
-    program has a problem or its state is unknown, and 3 if a named one is stopped.
+    NAME is a stack, a service, a replica or `all`. With a name or --check, the exit status is 4 if
+    a program has a problem or its state is unknown, and 3 if a named one is stopped.
     """
     if names and is_full:
         ctx.fail("--all applies to the node: omit it or the name.")

@@ -16,15 +16,20 @@ from swarmd.ctl.json_client import names_argument
 
 
 class _StartCommand(operations.StartCommand):
-    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+    def shown_params(self) -> list[click.Parameter]:
         """Leave the long list of node options to `swarmd run --help`."""
         shown = ("config", "state_dir", "forget_options", "timeout")
-        brief = SwarmCommand(self.name, params=[item for item in self.params if item.name in shown])
-        brief.format_options(ctx, formatter)
+        return [item for item in self.params if item.name in shown]
 
 
 @click.command(
-    cls=_StartCommand, examples="swarmd start bot -- python3 bot.py\nswarmd start bot\nswarmd start"
+    cls=_StartCommand,
+    examples="""
+    swarmd start site -- npm start
+    swarmd start site --env-file .env -- npm start
+    swarmd start all
+    swarmd start
+    """,
 )
 @names_argument("[NAME]... [-- COMMAND...]")
 @node_options
@@ -32,10 +37,12 @@ class _StartCommand(operations.StartCommand):
 @timeout_option(60, "it has started (with a name, the default is no limit)")
 @click.pass_context
 def start(ctx: click.Context, /, names: tuple[str, ...], **values: Any) -> None:
-    """Start programs, keep a new command running, or start swarmd
+    """Start programs, keep a command running, or start swarmd
 
-    NAME is a stack, a service or a replica. A new command runs on this server, in this directory
-    and as this user, without the variables of this shell.
+    NAME is a stack, a service, a replica or `all`.
+
+    A command runs on this server, in this directory and as this user. It gets this shell's PATH,
+    and no other variable. To change the program, repeat this with another command or more options.
 
     Without a name, this starts the node under supervisord, or in its systemd unit if that is
     installed. It then accepts the options of `swarmd run`, and saves them for later starts.
@@ -65,7 +72,7 @@ def stop(
 ) -> None:
     """Stop programs until you start them again, or stop swarmd
 
-    NAME is a stack, a service or a replica. Programs stop before their dependencies.
+    NAME is a stack, a service, a replica or `all`. Programs stop before their dependencies.
 
     Without a name, this stops the node. Its programs keep running unless you add --tasks, but
     nothing restarts them until the node starts again.
@@ -86,7 +93,8 @@ def stop(
 def restart(ctx: click.Context, /, names: tuple[str, ...], **values: Any) -> None:
     """Restart programs, or restart swarmd
 
-    NAME is a stack, a service or a replica. A stopped program that you name starts, and a job runs.
+    NAME is a stack, a service, a replica or `all`. A stopped program that you name starts, and a
+    job that you name runs.
 
     Without a name, the node restarts with its saved options and with the version of this command,
     which completes an upgrade. Its programs keep running.

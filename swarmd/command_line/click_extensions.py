@@ -73,7 +73,10 @@ class SwarmCommand(click.Command):
             return super().parse_args(ctx, list(self._expand_switches(ctx, args)))
         except click.NoSuchOption as error:
             candidates = [
-                name for param in self.params for name in param.opts if name.startswith("--")
+                name
+                for param in self.get_params(ctx)
+                for name in param.opts
+                if name.startswith("--")
             ]
             matches = closest_match(error.option_name, candidates)
             raise click.NoSuchOption(error.option_name, possibilities=matches, ctx=ctx) from None
@@ -85,9 +88,10 @@ class SwarmCommand(click.Command):
 
     def _expand_switches(self, ctx: click.Context, args: list[str]) -> Iterator[str]:
         """Rewrite `--switch=VALUE`, except in the values of flags and in a task's command line."""
+        params = self.get_params(ctx)
         value_flags = {
             name
-            for param in self.params
+            for param in params
             if isinstance(param, click.Option) and not param.is_flag
             for name in param.opts
         }
@@ -96,18 +100,18 @@ class SwarmCommand(click.Command):
             if arg == "--" or not (arg.startswith("-") or ctx.allow_interspersed_args):
                 yield from (arg, *remaining)
                 return
-            yield from self._expand_switch(arg)
+            yield from self._expand_switch(arg, params)
             if _needs_value(arg, value_flags):
                 yield from itertools.islice(remaining, 1)
 
-    def _expand_switch(self, arg: str) -> list[str]:
-        flags = {name for param in self.params for name in param.opts}
+    def _expand_switch(self, arg: str, params: list[click.Parameter]) -> list[str]:
+        flags = {name for param in params for name in param.opts}
         if arg == "--json" and arg not in flags and "--format" in flags:
             return ["--format=json"]
         name, separator, value = arg.partition("=")
         if not separator or not name.startswith("-"):
             return [arg]
-        switch = next((p for p in self.params if name in p.opts), None)
+        switch = next((p for p in params if name in p.opts), None)
         if not isinstance(switch, click.Option) or not switch.is_flag:
             return [arg]
         if value.lower() in _TRUE:

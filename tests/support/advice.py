@@ -40,7 +40,7 @@ def resolve(line: str) -> tuple[click.Command, list[str], list[str]]:
 def signature(line: str) -> str:
     """Return a command line without its values."""
     _, path, words = resolve(line)
-    return " ".join([*path, *(word for word in words if re.fullmatch("--?[a-z-]+", word))])
+    return " ".join([*path, *(word for word in words if re.fullmatch("--?[a-z][a-z-]*", word))])
 
 
 def follow(node, message, expected, *extra, stdin="", status=0, **placeholders):

@@ -29,6 +29,7 @@ class Shell:
             "PYTHONPATH": str(ROOT),
             "SWARMD_STATE_DIR": str(self.node.state_dir),
             "SUDO_USER": "",
+            "CI": "",
             "COLUMNS": str(COLUMNS),
             "TERM": "dumb",
         }
@@ -37,9 +38,9 @@ class Shell:
             [sys.executable, *python_flags, "-m", module, *shlex.split(line)],
             cwd=self.directory,
             env=environment | (variables or {}),
-            stdin=subprocess.DEVNULL,
             text=True,
-            **(streams or {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}),
+            **{"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+            | streams,
         )
 
     def run(self, line, status=0, *python_flags, **variables):
@@ -49,12 +50,16 @@ class Shell:
         assert status in (None, process.returncode), f"{line}: {process.returncode}: {output}"
         return output
 
-    def screen(self, line, **variables):
-        """Return the output on a terminal, and the exit status."""
+    def screen(self, line, typed=None, **variables):
+        """Return the output on a terminal, and the exit status. `typed` makes it the input too."""
         reader, terminal = pty.openpty()
         termios.tcsetwinsize(terminal, (24, COLUMNS))
         data = b""
-        with self.popen(line, variables=variables, stdout=terminal, stderr=terminal) as process:
+        streams = {"stdout": terminal, "stderr": terminal}
+        if typed is not None:
+            streams["stdin"] = terminal
+            os.write(reader, f"{typed}\n".encode())
+        with self.popen(line, variables=variables, **streams) as process:
             os.close(terminal)
             with contextlib.suppress(OSError):  # the terminal's end of file
                 while chunk := os.read(reader, 4096):

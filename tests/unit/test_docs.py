@@ -10,6 +10,7 @@ import click
 import pytest
 
 from docs import generate
+from swarmd.ctl.daily.operations import StartCommand
 from tests.support.advice import resolve
 from tests.support.paths import ROOT
 
@@ -60,6 +61,8 @@ def test_commands_and_flags_exist():
             command, path, _ = resolve(line)
             arguments = shlex.split(line.replace("--detach=false", ""))[len(path) :]
             context = click.Context(command, **command.context_settings)
+            if isinstance(command, StartCommand):
+                command.load_service_options(context)
             try:
                 _, rest, _ = command.make_parser(context).parse_args(arguments.copy())
             except click.UsageError as error:

@@ -8,7 +8,7 @@ import contextlib
 import functools
 import importlib
 import os
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from typing import Any, Final, cast
 
 import click
@@ -167,24 +167,31 @@ def with_settings(command: Callable[..., int | None]) -> Callable[..., None]:
     @click.pass_context
     @functools.wraps(command)
     def run(ctx: click.Context, *arguments: Any, **options: Any) -> None:
-        try:
-            with reporting_errors():
-                status = command(current_settings(ctx), *arguments, **options)
-        except ValueError as error:
-            if not (reason := describe_protobuf_error(error)):
-                raise
-            raise click.ClickException(reason) from error
-        except Exception as error:
-            if not get_status_name(error):
-                raise
-            from swarmd.rpc.errors import from_rpc_error  # noqa: PLC0415
-
-            swarm_error = from_rpc_error(cast("aio.AioRpcError", error))
-            raise click.ClickException(printable_text(str(swarm_error))) from error
+        with reporting_call_errors():
+            status = command(current_settings(ctx), *arguments, **options)
         if status:
             raise SystemExit(status)
 
     return run
+
+
+@contextlib.contextmanager
+def reporting_call_errors() -> Iterator[None]:
+    """Like `reporting_errors`, but also for the errors of gRPC and protobuf."""
+    try:
+        with reporting_errors():
+            yield
+    except ValueError as error:
+        if not (reason := describe_protobuf_error(error)):
+            raise
+        raise click.ClickException(reason) from error
+    except Exception as error:
+        if not get_status_name(error):
+            raise
+        from swarmd.rpc.errors import from_rpc_error  # noqa: PLC0415
+
+        swarm_error = from_rpc_error(cast("aio.AioRpcError", error))
+        raise click.ClickException(printable_text(str(swarm_error))) from error
 
 
 def describe_protobuf_error(error: ValueError) -> str:

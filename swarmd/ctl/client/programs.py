@@ -11,7 +11,7 @@ async def read_names(control: Control) -> Names:
     return Names(await list_all(control, "service"))
 
 
-async def find(control: Control, name: str) -> Match | None:
+async def find(control: Control, name: str, *, accepts_all: bool = False) -> Match | None:
     """Return the program, with a name that Docker's commands accept, or None if it may be an ID.
 
     As in those commands, a service takes precedence over a stack with the same name.
@@ -19,7 +19,8 @@ async def find(control: Control, name: str) -> Match | None:
     if service := (await list_named(control, "service", [name] if name else [])).get(name):
         return Match(name, [service])
     try:
-        match = (await read_names(control)).resolve(name)
+        known = await read_names(control)
+        match = known.resolve_any(name) if accepts_all else known.resolve(name)
     except UnknownNameError:
         return None
     if match.replica and services.is_per_node(match.services[0]):

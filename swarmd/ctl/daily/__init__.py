@@ -17,7 +17,7 @@ def _verb(module: str, summary: str, attribute: str = "") -> LazyCommand:
 
 COMMANDS: Final = {
     "status": _verb("daily.status", "Show whether the programs are all right"),
-    "start": _verb("daily.operations", "Start programs, or keep a new command running"),
+    "start": _verb("daily.operations", "Start programs, or keep a command running"),
     "stop": _verb("daily.operations", "Stop programs until you start them again"),
     "restart": _verb("daily.operations", "Restart programs"),
     "logs": _verb("daily.logs", "Show the output of programs"),

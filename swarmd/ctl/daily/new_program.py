@@ -1,48 +1,66 @@
-"""Describe the command of `start NAME -- COMMAND` as a service."""
+"""Describe the command of `start NAME -- COMMAND` as a new or changed service."""
 
+import json
 import os
 import shlex
 import shutil
-import subprocess
-import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from swarmd.ctl.json_messages import Fields
+from swarmd.ctl.daily import shell_path
+from swarmd.ctl.json_client import Manager
+from swarmd.ctl.json_messages import Fields, GetStartedProgramResponse
 from swarmd.ctl.output import words
-from swarmd.ctl.output.render import echo_wrapped
-from swarmd.errors import InvalidArgumentError
-from swarmd.launcher import swarmd_command
+from swarmd.ctl.output.render import echo_lines, echo_wrapped, wrap_text
+from swarmd.errors import AlreadyExistsError, InvalidArgumentError, UnimplementedError
 from swarmd.rpc.local_socket import invoking_user
 from swarmd.text import is_unicode
 
-_ENVIRONMENT: Final = "PYTHONUNBUFFERED=1"
+UNBUFFERED: Final = {"PYTHONUNBUFFERED": "1"}
 _MONITOR: Final = "2s"  # how long a start or restart waits to see that the program keeps running
+_MAX_VARIABLES: Final = 8
 
 
 class NewProgram:
     """A command as it would run in the user's shell. Raises InvalidArgumentError if it cannot."""
 
     def __init__(self, name: str, command: Sequence[str]) -> None:
-        self._name = name
+        self.name = name
+        self.current = GetStartedProgramResponse()
+        """The program that an earlier command has created, if any."""
+        self._command = command
+        self._old_path: str | None = None
+        self._keeps_path = False
         self._user = invoking_user()
         self._directory = _working_directory()
-        self._command = [_find_executable(command[0], self._directory), *command[1:]]
-        for text in (name, self._directory, *self._command):
+        for text in (name, self._directory, *command):
             if not is_unicode(text):
                 raise InvalidArgumentError(f"{text!a} is not UTF-8 text")
 
-    def spec(self, node_id: str) -> Fields:
-        container = {
-            "image": "host",
-            "args": list(map(_literal, self._command)),
-            "dir": _literal(self._directory),
-            "user": self._user,
-            "env": [_ENVIRONMENT],
-        }
-        return {
-            "annotations": {"name": self._name},
+    def read_spec(self, manager: Manager, node_id: str) -> Fields:
+        """Return the spec to start from: the program's own, or else the defaults."""
+        try:
+            found = manager.call("Programs/GetStartedProgram", name=self.name)
+        except UnimplementedError:  # 0.6.0 can only create a program
+            found = {}
+        self.current = GetStartedProgramResponse(found)
+        if not self.current:
+            return self._default_spec(node_id)
+        user, _, directory = self.current.started_by.partition(":")
+        if user != self._user or os.path.realpath(directory) != os.path.realpath(self._directory):
+            raise AlreadyExistsError(
+                f"{self.name} already exists, and was started by {user} in {directory}: repeat"
+                f" this there, choose another name, or remove it with `swarmd rm {self.name}`"
+            )
+        spec: Fields = json.loads(self.current.spec_json)
+        self._old_path = read_variables(spec).get("PATH")
+        return spec
+
+    def _default_spec(self, node_id: str) -> Fields:
+        container = {"image": "host", "dir": literal(self._directory), "user": self._user}
+        spec = {
+            "annotations": {"name": self.name},
             "task": {
                 "container": container,
                 "restart": {"condition": "ANY"},
@@ -51,11 +69,141 @@ class NewProgram:
             "replicated": {"replicas": 1},
             "update": {"parallelism": 1, "monitor": _MONITOR},
         }
+        write_variables(spec, UNBUFFERED)
+        return spec
 
-    def show(self, hostname: str) -> None:
-        echo_wrapped(shlex.join(self._command), "Command   ")
-        echo_wrapped(f"as {self._user}, in {self._directory}, on {hostname}", "Runs      ")
-        echo_wrapped(f"{_ENVIRONMENT}, and none from this shell", "Variables ")
+    def set_command(self, spec: Fields, *, has_own_path: bool) -> None:
+        """Set the command, and with it the shell's PATH unless a flag has set one.
+
+        The same words keep their executable and PATH, so that another shell changes nothing.
+        """
+        container, variables = spec["task"]["container"], read_variables(spec)
+        if not has_own_path and self._is_same_command(spec) and self._can_run(spec):
+            self._keeps_path = True
+            return
+        path = variables.get("PATH")
+        if not has_own_path:
+            self._keeps_path = self._lacks_environment(path)
+        if not (has_own_path or self._keeps_path):
+            path = None
+            if new_path := self._new_path():
+                write_variables(spec, variables | {"PATH": literal(new_path)})
+        # In a release, the node finds the executable. This directory has only its source.
+        executable = self._command[0] if _has_release(spec) else self.find_executable(path)
+        container["args"] = list(map(literal, (executable, *self._command[1:])))
+        container.pop("command", None)
+
+    def _can_run(self, spec: Fields) -> bool:
+        """Return whether the program works, and could start again. nvm deletes old versions."""
+        executable = _stored_command(spec)[0].replace(words.LITERAL_BRACES, "{{")
+        is_missing = executable.startswith("/") and not os.path.exists(executable)  # noqa: PTH110 - never raises
+        return not (self.current.has_problem or is_missing)
+
+    def _lacks_environment(self, own_path: str | None) -> bool:
+        """Return whether this shell merely lacks the program's virtual environment or the like."""
+        additions = set(shell_path.read().split(":")) - shell_path.SYSTEM_DIRECTORIES
+        if not own_path or additions.difference(own_path.split(":")):
+            return False
+        found = shutil.which(self._command[0], path=own_path)
+        return bool(found) and (
+            shell_path.is_from_sudo() or found != shutil.which(self._command[0])
+        )
+
+    def _new_path(self) -> str:
+        """Return the shell's PATH. Under sudo, `/x/bin/npm` must still find `/x/bin/node`."""
+        directory = shell_path.lasting(Path(self._directory, self._command[0]).parent)
+        is_installed = "/" in self._command[0] and directory.endswith("/bin")
+        if (
+            shell_path.is_from_sudo()
+            and is_installed
+            and directory not in shell_path.SYSTEM_DIRECTORIES
+        ):
+            return f"{directory}:{shell_path.read()}"
+        return shell_path.read()
+
+    def _is_same_command(self, spec: Fields) -> bool:
+        typed, *arguments = map(literal, self._command)
+        stored, *others = _stored_command(spec)
+        if arguments != others or stored == typed:
+            return arguments == others
+        if "/" in typed:
+            file = shell_path.lasting_file(Path(literal(self._directory), typed))
+            return stored == file and not _has_release(spec)
+        directory, name = os.path.split(stored)
+        path = read_variables(spec).get("PATH")  # 0.6.0 stored none
+        return name == typed and (path is None or directory in path.split(":"))
+
+    def find_executable(self, path: str | None = None) -> str:
+        """Search the PATH. A link to a file is kept, as a virtual environment depends on it."""
+        name = self._command[0]
+        if not (found := shutil.which(name, path=path)):
+            raise InvalidArgumentError(_describe_missing(name))
+        if not is_unicode(file := shell_path.lasting_file(Path(self._directory, found))):
+            raise InvalidArgumentError(f"{file!a} is not UTF-8 text")
+        return file
+
+    def request(self, spec: Fields) -> Fields:
+        """Return the fields of the operation that creates or changes the program."""
+        if not (current := self.current):
+            return {"spec": spec, "started_by": f"{self._user}:{self._directory}"}
+        return {
+            "action": "SERVICE_CHANGE",
+            "spec": spec,
+            "started_by": current.started_by,
+            "service_ids": [current.service_id],
+            "spec_version": current.spec_version,
+        }
+
+    def show(self, spec: Fields, differences: Sequence[str], hostname: str) -> None:
+        """Print how a new program runs, or what changes. Of the values, show only PATH's."""
+        container, variables = spec["task"]["container"], read_variables(spec)
+        lines = [("" if index else "Changes", text) for index, text in enumerate(differences)]
+        if not self.current:
+            place = f"in {container.get('dir') or 'its release'}, on {hostname}"
+            lines = [
+                ("Command", shlex.join(container["args"])),
+                ("Runs", f"as {container.get('user') or self._user}, {place}"),
+                ("Variables", _list_names(sorted(variables))),
+            ]
+        has_shell_path = variables.get("PATH", "") == literal(self._new_path())
+        for title, text in lines:
+            echo_wrapped(text.replace(words.LITERAL_BRACES, "{{"), f"{title:<10}")
+        if has_shell_path and variables.get("PATH") != self._old_path:
+            echo_lines(*wrap_text(self._new_path(), "PATH      ", max_lines=1))
+        if self._keeps_path and not (has_shell_path or shell_path.is_from_sudo()):
+            note = f"{self.name} keeps its PATH. To use the one of this shell, add --env PATH"
+            echo_wrapped(note, "Note: ", err=True)
+
+
+def _stored_command(spec: Fields) -> list[str]:
+    container = spec["task"]["container"]
+    return [*container.get("command", ()), *container.get("args", ())] or [""]
+
+
+def _has_release(spec: Fields) -> bool:
+    return "swarmd.artifact" in spec["annotations"].get("labels", {})
+
+
+def _list_names(names: list[str]) -> str:
+    more = len(names) - _MAX_VARIABLES
+    return f"{', '.join(names[:_MAX_VARIABLES])} and {more} more" if more > 0 else ", ".join(names)
+
+
+def read_variables(spec: Fields) -> dict[str, str | None]:
+    """Return the variables by name. One without a value is unset for the program."""
+    entries = (entry.partition("=") for entry in spec["task"]["container"].get("env", ()))
+    return {name: value if equals else None for name, equals, value in entries}
+
+
+def write_variables(spec: Fields, variables: Mapping[str, str | None]) -> None:
+    spec["task"]["container"]["env"] = [
+        name if value is None else f"{name}={value}" for name, value in variables.items()
+    ]
+
+
+def literal(text: str) -> str:
+    """Keep the node from expanding the text as a template."""
+    return text.replace("{{", words.LITERAL_BRACES)
 
 
 def _working_directory() -> str:
@@ -68,29 +216,18 @@ def _working_directory() -> str:
     return str(logical if is_same else physical)
 
 
-def _find_executable(name: str, directory: str) -> str:
-    """Search the shell's PATH. Links are kept, because a virtual environment depends on them."""
-    if found := shutil.which(name):
-        return str(Path(directory, found))
+def _describe_missing(name: str) -> str:
     hint = "check the name, or give its full path"
     if os.path.isfile(name):  # noqa: PTH113 - never raises
         hint = f"name its interpreter, or make it executable and write ./{os.path.relpath(name)}"
     elif "=" in name:
-        name, hint = f"{name.partition('=')[0]}=...", "to set variables, begin with `env`"
+        name = f"{name.partition('=')[0]}=..."
+        hint = "to set variables, put --env NAME=VALUE or --env-file FILE before the --"
     elif " " in name:
         hint = "remove the quotes, or begin with `sh -c`"
-    raise InvalidArgumentError(f"{name!r} is not an executable program: {hint}")
-
-
-def _literal(text: str) -> str:
-    """Keep the node from expanding the text as a template."""
-    return text.replace("{{", words.LITERAL_BRACES)
-
-
-def start_node(arguments: Sequence[str]) -> None:
-    """Run `swarmd start`, and exit if it fails."""
-    program = swarmd_command()
-    result = subprocess.run([*program, "start", *arguments], stdout=subprocess.DEVNULL, check=False)  # noqa: S603
-    if result.returncode:
-        sys.exit(result.returncode)
-    echo_wrapped("Started swarmd")
+    elif "/" not in name and os.environ.get("SUDO_USER"):
+        hint = (
+            f"sudo has replaced your PATH with {os.environ.get('PATH', '')}. To keep yours, write"
+            ' `sudo env PATH="$PATH"` in place of `sudo`'
+        )
+    return f"{name!r} is not an executable program: {hint}"

@@ -1,62 +1,99 @@
-"""The `start`, `stop` and `restart` commands, which follow an operation of the manager."""
+"""The `start`, `stop` and `restart` commands."""
 
 import os
 import sys
-import time
 from collections.abc import Sequence
-from typing import Any, Final, NoReturn
+from typing import Final, NoReturn
 
 import click
+from click.core import ParameterSource
 
+from swarmd import locations
 from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
+from swarmd.ctl.daily.following import Operation
 from swarmd.ctl.json_client import Manager, connect, names_argument, reporting_errors
 from swarmd.ctl.json_messages import (
-    Deployment,
-    DeploymentFailure,
     Fields,
-    GetDeploymentResponse,
     GetTargetsResponse,
-    ListProgramsResponse,
-    Progress,
-    StartDeploymentResponse,
     Target,
 )
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped
-from swarmd.ctl.settings import current_settings
-from swarmd.errors import ExitStatus, SwarmError, UnavailableError, UnknownNameError
+from swarmd.ctl.settings import Settings, current_settings
+from swarmd.errors import ExitStatus, UnknownNameError
 
 PROGRAM_LINE: Final = "swarmd.program_line"
 """The `Context.meta` key of the arguments after `--`."""
-_PAST: Final = {"start": "Started", "stop": "Stopped", "restart": "Restarted"}
-_RECONNECT_SECONDS: Final = 60.0
-_POLL_SECONDS: Final = 0.5
-_NOTICE_SECONDS: Final = 5.0
-_SLOW_SECONDS: Final = 15.0
+_OPTIONS: Final = "swarmd.service_options"
+_FLAGS: Final = "swarmd.service_flags"
+_USAGE: Final = "start NAME -- COMMAND"
 _MAX_SECONDS: Final = 1e9
-_ID_CHARS: Final = 25
 
 
 class StartCommand(SwarmCommand):
-    """A command that keeps the arguments after `--` apart from its names."""
+    """A command that keeps the arguments after `--` and the flags of services apart from its own.
+
+    Those flags take longer to load than the command takes without them.
+    """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if "--" in args:
             args, ctx.meta[PROGRAM_LINE] = args[: args.index("--")], args[args.index("--") + 1 :]
-        return super().parse_args(ctx, args)
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption:
+            options = self.load_service_options(ctx)
+        rest = super().parse_args(ctx, args)
+        values = {option.name: ctx.params.pop(option.name) for option in options}
+        ctx.meta[_FLAGS] = {
+            name: value
+            for name, value in values.items()
+            if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE
+        }
+        if ctx.meta[_FLAGS] and PROGRAM_LINE not in ctx.meta:
+            given = (item for item in options if item.name in ctx.meta[_FLAGS])
+            flag = next(text for text in next(given).opts if text.startswith("--"))
+            ctx.fail(f"{flag} needs the command too: `{words.command(_USAGE)}`.")
+        return rest
+
+    def load_service_options(self, ctx: click.Context) -> list[click.Parameter]:
+        from swarmd.ctl.daily.start_flags import load_options  # noqa: PLC0415
+
+        own = {flag for param in super().get_params(ctx) for flag in param.opts}
+        options: list[click.Parameter] = ctx.meta.setdefault(_OPTIONS, load_options(own))
+        return options
+
+    def get_params(self, ctx: click.Context) -> list[click.Parameter]:
+        return [*super().get_params(ctx), *ctx.meta.get(_OPTIONS, ())]
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the common flags of services, and then those of `shown_params`."""
+        common = self.load_service_options(ctx)
+        brief = SwarmCommand(self.name, params=[*common, *self.shown_params()])
+        brief.format_options(ctx, formatter)
+
+    def shown_params(self) -> list[click.Parameter]:
+        return self.params
 
 
 @click.command(
-    cls=StartCommand, examples="swarmctl start bot -- python3 bot.py\nswarmctl start bot"
+    cls=StartCommand,
+    examples="""
+    swarmctl start site -- npm start
+    swarmctl start site --env-file .env -- npm start
+    swarmctl start all
+    """,
 )
 @names_argument("NAME... [-- COMMAND...]")
 @OPTIONAL_TIMEOUT
 def start(names: tuple[str, ...], timeout_seconds: float | None) -> None:
-    """Start programs, or keep a new command running
+    """Start programs, or keep a command running
 
-    NAME is a stack, a service or a replica. A new command runs on this server, in this directory
-    and as this user, without the variables of this shell.
+    NAME is a stack, a service, a replica or `all`.
+
+    A command runs on this server, in this directory and as this user. It gets this shell's PATH,
+    and no other variable. To change the program, repeat this with another command or more options.
     """
     run("start", names, timeout_seconds)
 
@@ -67,7 +104,7 @@ def start(names: tuple[str, ...], timeout_seconds: float | None) -> None:
 def stop(names: tuple[str, ...], timeout_seconds: float | None) -> None:
     """Stop programs until you start them again
 
-    NAME is a stack, a service or a replica. Programs stop before their dependencies.
+    NAME is a stack, a service, a replica or `all`. Programs stop before their dependencies.
     """
     run("stop", names, timeout_seconds)
 
@@ -78,37 +115,85 @@ def stop(names: tuple[str, ...], timeout_seconds: float | None) -> None:
 def restart(names: tuple[str, ...], timeout_seconds: float | None) -> None:
     """Restart programs
 
-    NAME is a stack, a service or a replica. A stopped program that you name starts, and a job runs.
+    NAME is a stack, a service, a replica or `all`. A stopped program that you name starts, and a
+    job that you name runs.
     """
     run("restart", names, timeout_seconds)
 
 
 def run(verb: str, names: Sequence[str], timeout_seconds: float | None) -> NoReturn:
     """Run an operation, print its outcome and exit."""
-    ctx, program = click.get_current_context(), None
+    ctx, timeout = click.get_current_context(), min(timeout_seconds or 0, _MAX_SECONDS)
     settings, line = current_settings(ctx), ctx.meta.get(PROGRAM_LINE)
     with reporting_errors():
         if line is not None:
-            from swarmd.ctl.daily import new_program  # noqa: PLC0415 - slow to import
-
             if not line or len(names) != 1 or not names[0].strip():
-                ctx.fail(f"Expected `{words.command('start NAME -- COMMAND')}`.")
+                ctx.fail(f"Expected `{words.command(_USAGE)}`.")
             if settings.hosts:
                 ctx.fail("A command runs on this host, so it cannot be sent to a remote cluster.")
-            program = new_program.NewProgram(names[0], line)
-            if settings.first_start is not None:
-                new_program.start_node(settings.first_start)
+            sys.exit(_start_program(settings, names[0], line, ctx.meta.get(_FLAGS, {}), timeout))
         with connect(settings) as manager:
-            found = _find(manager, verb, () if program else names)
-            targets, hostname = found.targets, found.hostname or "this server"
-            full_names = [target.name for target in targets] or names
-            place = f" on {hostname}" if settings.hosts else ""
-            operation = _Operation(manager, verb, full_names, place)
-            fields = {"spec": program.spec(found.node_id)} if program else _select(targets)
-            deployment = operation.begin(fields, min(timeout_seconds or 0, _MAX_SECONDS))
-            if program:
-                program.show(hostname)
+            found = _find(manager, verb, names)
+            if not any(target.service_ids for target in found.targets):
+                echo_wrapped(f"Nothing to {verb}: there are no programs")
+                sys.exit(ExitStatus.CLEAN)
+            place = f" on {found.hostname or 'this server'}" if settings.hosts else ""
+            subject = words.listed([target.name for target in found.targets]) + place
+            operation = Operation(manager, verb, subject, names)
+            deployment = operation.begin(_select(found.targets), timeout).deployment
             sys.exit(operation.report(operation.follow(deployment)))
+
+
+def _start_program(
+    settings: Settings, name: str, line: Sequence[str], given: Fields, timeout: float
+) -> ExitStatus:
+    """Create or change the program of `start NAME -- COMMAND`."""
+    from swarmd.ctl.daily.new_program import NewProgram  # noqa: PLC0415 - slow to import
+
+    program, flags = NewProgram(name, line), None
+    if given:
+        from swarmd.ctl.daily.start_flags import StartFlags  # noqa: PLC0415
+
+        flags = StartFlags(given)
+    own_path = flags.path if flags else None
+    if settings.first_start is not None:
+        program.find_executable(own_path)  # a mistake must not leave a node behind
+        _start_node(settings.first_start)
+    with connect(settings) as manager:
+        node = _find(manager, "start", ())
+        spec = program.read_spec(manager, node.node_id)
+        if flags:
+            spec = flags.apply(spec, settings, is_new=not program.current)
+        program.set_command(spec, has_own_path=bool(own_path))
+        operation = Operation(manager, "start", name, [name], is_quiet=given.get("quiet", False))
+        response = operation.begin(program.request(spec), timeout)
+        if not operation.is_quiet:
+            program.show(spec, response.differences, node.hostname or "this server")
+        if not program.current and settings.first_start is None:
+            _warn_about_boot(settings)
+        if given.get("detach"):
+            return ExitStatus.CLEAN
+        return operation.report(operation.follow(response.deployment), shows_output=True)
+
+
+def _start_node(arguments: Sequence[str]) -> None:
+    """Run `swarmd start`, and exit if it fails."""
+    import subprocess  # noqa: PLC0415 - slow to import
+
+    from swarmd.launcher import swarmd_command  # noqa: PLC0415
+
+    command = [*swarmd_command(), "start", *arguments]
+    if status := subprocess.call(command, stdout=subprocess.DEVNULL):  # noqa: S603
+        sys.exit(status)
+    echo_wrapped("Started swarmd")
+
+
+def _warn_about_boot(settings: Settings) -> None:
+    if os.geteuid() and settings.socket == locations.personal().socket:
+        from swarmd.system import boot_advice  # noqa: PLC0415 - not needed with a system node
+
+        if warning := boot_advice.personal_warning():
+            click.echo(warning, err=True)
 
 
 def _find(manager: Manager, verb: str, names: Sequence[str]) -> GetTargetsResponse:
@@ -117,126 +202,17 @@ def _find(manager: Manager, verb: str, names: Sequence[str]) -> GetTargetsRespon
     except UnknownNameError as error:
         if verb != "start":
             raise
-        usage = words.command("start NAME -- COMMAND")
+        usage = words.command(_USAGE)
         raise UnknownNameError(f"{error}\nTo add a program, run `{usage}`") from error
 
 
 def _select(targets: Sequence[Target]) -> Fields:
-    fields: Fields = {"stacks": [], "service_ids": [], "task_ids": []}
+    fields: Fields = {"stacks": [], "service_ids": [], "task_ids": [], "all_service_ids": []}
     for target in targets:
         if target.is_stack:
             fields["stacks"].append(target.name)
         elif target.task_id:
             fields["task_ids"].append(target.task_id)
         else:
-            fields["service_ids"] += target.service_ids
+            fields["all_service_ids" if target.is_all else "service_ids"] += target.service_ids
     return fields
-
-
-class _Operation:
-    """The client's side of one operation, which the manager stores as a deployment."""
-
-    def __init__(self, manager: Manager, verb: str, names: Sequence[str], place: str) -> None:
-        self._manager = manager
-        self._verb = verb
-        self._subject = words.listed(names) + place
-        self._status = words.command("status" if names[1:] else f"status {names[0]}")
-        self._id = os.urandom(_ID_CHARS).hex()[:_ID_CHARS]
-        self._began_at = time.monotonic()
-        self._printed: set[str] = set()
-
-    @property
-    def _seconds(self) -> float:
-        return time.monotonic() - self._began_at
-
-    def begin(self, fields: Fields, timeout: float) -> Deployment:
-        """Start the operation, after any deployment that has the lock of one of its stacks."""
-        fields = fields | {"id": self._id, "action": self._verb.upper(), "timeout_seconds": timeout}
-        while True:
-            response = StartDeploymentResponse(self._call("StartOperation", **fields))
-            if not (other := response.other):
-                return response.deployment
-            obstacle = (
-                f"{other.origin.author} is still changing {other.subject}; you can cancel that"
-                f" with `swarmctl deployment cancel {other.id}`"
-            )
-            if timeout and self._seconds > timeout:
-                raise SwarmError(f"nothing was changed: {obstacle}")
-            self._notify(f"Waiting: {obstacle}")
-            if other.detached:
-                self._call("CancelDeployment", id=other.id, only_if_blocked=True)
-            time.sleep(_POLL_SECONDS)
-
-    def follow(self, deployment: Deployment) -> Deployment:
-        """Wait for the end, and explain a delay."""
-        try:
-            while deployment.state == "RUNNING":
-                version = deployment.meta.version.index
-                response = GetDeploymentResponse(
-                    self._call("GetDeployment", id=self._id, known_version=version)
-                )
-                deployment = response.deployment
-                for entry in response.progress:
-                    self._explain_delay(entry)
-        except KeyboardInterrupt:
-            self._notify(f"The {self._verb} continues in the background: see `{self._status}`")
-            raise
-        return deployment
-
-    def _explain_delay(self, progress: Progress) -> None:
-        reasons = words.brief_error("; ".join(progress.reasons))
-        is_unusual = reasons or self._verb == "stop"
-        if self._seconds > (_NOTICE_SECONDS if is_unusual else _SLOW_SECONDS):
-            text = f"Waiting for {progress.service.spec.annotations.name} to {self._verb}"
-            self._notify(f"{text}: {reasons}" if reasons else text)
-
-    def report(self, deployment: Deployment) -> ExitStatus:
-        for warning in deployment.warnings:
-            echo_wrapped(warning, "Warning: ", err=True)
-        if deployment.state != "SUCCEEDED":
-            self._report_failure(deployment)
-            return ExitStatus.FAILED
-        if any(member.change != "NONE" for member in deployment.members):
-            echo_wrapped(f"{_PAST[self._verb]} {self._subject} in {max(0.1, self._seconds):.1f} s")
-            return ExitStatus.CLEAN
-        remarks = [f"{item.name} {item.remark or 'is not running'}" for item in deployment.members]
-        echo_wrapped(f"Nothing to {self._verb}: {words.listed(remarks)}")
-        return ExitStatus.FAILED if self._verb == "restart" else ExitStatus.CLEAN
-
-    def _report_failure(self, deployment: Deployment) -> None:
-        if not deployment.failures:
-            echo_wrapped(words.brief_error(deployment.cause), err=True)
-        for failure in deployment.failures:
-            echo_wrapped(words.brief_error(failure.message), err=True)
-            for line in self._output_of(failure):
-                echo_wrapped(line.expandtabs(), "  | ", err=True)
-        if skipped := [member.name for member in deployment.members if member.pending]:
-            self._notify(f"Not {_PAST[self._verb].lower()}: {', '.join(skipped)}")
-        advice = f"see `{self._status}`"
-        if deployment.members[0].change == "CREATE":
-            advice = f"swarmd keeps trying until you run `{words.command(f'rm {self._subject}')}`"
-        self._notify(f"Failed to {self._verb} {self._subject}: {advice}")
-
-    def _output_of(self, failure: DeploymentFailure) -> Sequence[str]:
-        """Return the stored output, or the current one if that was late or needs another role."""
-        if not failure.task_id or list(failure.output) not in ([], ["REDACTED"]):
-            return failure.output
-        found = self._manager.call("Programs/ListPrograms", names=[failure.service])
-        return [line.text for line in ListProgramsResponse(found).programs[0].details.output]
-
-    def _notify(self, text: str) -> None:
-        if text not in self._printed:
-            self._printed.add(text)
-            echo_wrapped(text, err=True)
-
-    def _call(self, method: str, **request: Any) -> Fields:
-        """Call a method that is safe to repeat, across a manager restart or a leader change."""
-        deadline = time.monotonic() + _RECONNECT_SECONDS
-        while True:
-            try:
-                return self._manager.call(f"Deployments/{method}", **request)
-            except UnavailableError as error:
-                if time.monotonic() > deadline:
-                    raise SwarmError(f"the outcome is unknown: {error}") from error
-                self._notify(f"Waiting up to {_RECONNECT_SECONDS:g} s for a manager: {error}")
-            time.sleep(_POLL_SECONDS)

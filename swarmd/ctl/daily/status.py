@@ -94,7 +94,7 @@ class Answer:
         named = [item for item in self.programs if item.state.service_id in target.service_ids]
         counted = [item for item in named if not item.is_endpoint] or named
         own = {item.state.state for item in counted}
-        if not target.is_stack:
+        if not (target.is_stack or target.is_all):
             return not own.isdisjoint(("stopped", "exited"))
         return own - {"complete", "exited"} == {"stopped"}
 
@@ -143,7 +143,8 @@ class Answer:
 
     def show(self) -> None:
         is_qualified = self.problems or self.is_partial or self.is_outdated
-        if self.targets and len(self.programs) == 1 and not is_qualified:
+        is_named = self.targets and not any(target.is_all for target in self.targets)
+        if is_named and len(self.programs) == 1 and not is_qualified:
             screens.show_program(self.programs[0])
         else:
             echo_wrapped(self.verdict)
@@ -209,8 +210,8 @@ class Screen:
 def status(ctx: click.Context, /, names: tuple[str, ...], *, check: bool, **flags: Any) -> None:
     """Show whether the programs are all right
 
-    NAME is a stack, a service or a replica. With a name or --check, the exit status is 4 if a
-    program has a problem or its state is unknown, and 3 if a named one is stopped.
+    NAME is a stack, a service, a replica or `all`. With a name or --check, the exit status is 4 if
+    a program has a problem or its state is unknown, and 3 if a named one is stopped.
     """
     screen = Screen(**flags)
     with reporting_errors(), needing_manager(names), connect(current_settings(ctx)) as manager:

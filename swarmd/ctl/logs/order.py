@@ -6,7 +6,7 @@ even if its host's clock jumps, and the fragments of a line stay together.
 
 import heapq
 import time
-from collections.abc import AsyncIterable, AsyncIterator, Iterator
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator
 from itertools import count
 from typing import Final
 
@@ -17,15 +17,16 @@ _ENTRY_BYTES: Final = 200  # the Python objects of a buffered message
 _BACKLOG_PAUSE_SECONDS: Final = 0.2
 _MAX_BACKLOG_SECONDS: Final = 1.0
 Source = tuple[str, int]  # task ID and stream
+Trim = Callable[[Iterable[api.LogMessage]], Iterator[api.LogMessage]]
 
 
 async def in_order(
-    responses: AsyncIterable[api.SubscribeLogsMessage], *, follow: bool
+    responses: AsyncIterable[api.SubscribeLogsMessage], *, follow: bool, trim: Trim = iter
 ) -> AsyncIterator[Iterator[api.LogMessage]]:
     """Yield the messages in sorted batches. An error is raised after all received messages.
 
     With `follow`, only the backlog is sorted: the messages before the first pause. Each batch
-    is lazy, and must be consumed before the next.
+    is lazy, and must be consumed before the next. `trim` selects the messages of the backlog.
     """
     from swarmd.concurrency import OwnedTasks, wait_any  # noqa: PLC0415 - asyncio is slow to import
 
@@ -38,15 +39,16 @@ async def in_order(
                 pause = min(_BACKLOG_PAUSE_SECONDS, deadline - time.monotonic())
                 if pause <= 0 or not await wait_any([receiving], pause):
                     deadline = time.monotonic()
-                    yield sorter.drain()
+                    yield trim(sorter.drain())
+                    trim = iter
             response = await receiving
         except Exception:
-            yield sorter.drain()
+            yield trim(sorter.drain())
             raise
         finally:
             await owned.close()
         if response is None:
-            yield sorter.drain()
+            yield trim(sorter.drain())
             return
         deadline = deadline or time.monotonic() + _MAX_BACKLOG_SECONDS
         yield (ready for message in response.messages for ready in sorter.add(message))

@@ -34,6 +34,7 @@ class Sources:
     services: dict[str, str] = field(default_factory=dict)  # names by ID
     tasks: list[api.Task] = field(default_factory=list)
     removed: list[str] = field(default_factory=list)  # see task_logs.selects_removed
+    has_task_ids: bool = False
 
 
 async def find_sources(control: Control, kinds: Sequence[str], names: Sequence[str]) -> Sources:
@@ -44,7 +45,8 @@ async def find_sources(control: Control, kinds: Sequence[str], names: Sequence[s
             item.id: display_name(item) for item in await list_all(control, "service")
         }
     for typed in names:
-        match = await programs.find(control, typed) if "program" in kinds else None
+        is_daily = "program" in kinds
+        match = await programs.find(control, typed, accepts_all=True) if is_daily else None
         if match and not match.replica:
             sources.services |= {item.id: display_name(item) for item in match.services}
             continue
@@ -55,10 +57,11 @@ async def find_sources(control: Control, kinds: Sequence[str], names: Sequence[s
         found = "service" in kinds and (
             await _add_service(control, name, sources) or await _add_replica(control, name, sources)
         )
+        sources.has_task_ids |= not found
         if not (found or await _add_task(control, name, sources)):
-            if "program" in kinds:
+            if is_daily:
                 (await programs.read_names(control)).resolve(name)  # its error suggests a name
-            raise NotFoundError("replica" if "program" in kinds else " or ".join(kinds), name)
+            raise NotFoundError("replica" if is_daily else " or ".join(kinds), name)
     return sources
 
 
@@ -87,7 +90,7 @@ async def _add_replica(control: Control, name: str, sources: Sources) -> bool:
     tasks = [task for task in listed if display_name(task) == name]
     started = [task for task in tasks if task.node_id]
     key = task_logs.replica_key(service.id, int(match[2]))
-    if not (tasks or await _has_lines(control, key)):
+    if not (tasks or await has_lines(control, api.LogSelector(task_ids=[key]))):
         return False
     sources.tasks += started or tasks
     sources.removed.append(key)
@@ -100,16 +103,16 @@ async def _add_task(control: Control, name: str, sources: Sources) -> bool:
         with contextlib.suppress(NotFoundError):
             sources.tasks.append(await resolve(control, "task", candidate))
             return True
-    if not (match and await _has_lines(control, match[1])):
+    if not (match and await has_lines(control, api.LogSelector(task_ids=[match[1]]))):
         return False
     sources.removed.append(match[1])
     return True
 
 
-async def _has_lines(control: Control, key: str) -> bool:
-    """Return whether any node has retained a line of these removed tasks."""
+async def has_lines(control: Control, selector: api.LogSelector) -> bool:
+    """Return whether any node has a line of these tasks."""
     request = api.SubscribeLogsRequest(
-        selector=api.LogSelector(task_ids=[key]),
+        selector=selector,
         options=api.LogSubscriptionOptions(tail=_LAST_LINE),
     )
     responses = control.logs.SubscribeLogs(request, timeout=CALL_TIMEOUT_SECONDS)

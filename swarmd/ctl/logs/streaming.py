@@ -19,15 +19,18 @@ from swarmd.api.runtime import task_logs
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.reconnection import wait_for_manager
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
-from swarmd.ctl.logs.order import in_order
+from swarmd.ctl.logs.buffering import suggest_unbuffered
+from swarmd.ctl.logs.order import Trim, in_order
 from swarmd.ctl.logs.printers import JsonPrinter, TextPrinter, create_printer
 from swarmd.ctl.logs.resume import LogPositions
 from swarmd.ctl.logs.sources import find_sources
+from swarmd.ctl.logs.tails import ReplicaTails
 from swarmd.ctl.logs.times import parse_time
 from swarmd.errors import ExitStatus
 
 _DELIVERY_SECONDS: Final = 2.0  # for lines written just before --until
-_BUFFERING_HINT: Final = "the program may be buffering its output (for Python, use -u)"
+_NO_LINES: Final = -1  # see _parse_tail
+_BUFFERING_HINT: Final = "the program may be buffering its output"
 _STREAMS: Final = {
     "stdout": api.LogStream.LOG_STREAM_STDOUT,
     "stderr": api.LogStream.LOG_STREAM_STDERR,
@@ -41,7 +44,7 @@ _OPTIONS: Final = (
         "tail",
         default="all",
         show_default=True,
-        help="Number of recent lines to show per task",
+        help="Number of recent lines to show for each task, or for each replica of a program",
     ),
     click.option(
         "--since", help="Show logs after a time (e.g. 10m, 03:00, yesterday, 2026-01-31T08:00)"
@@ -94,23 +97,37 @@ async def show_logs(
     request.options.follow &= bool(services or tasks)  # removed tasks write nothing more
     if request.options.follow:
         await _warn_about_down_nodes(control, list(services), tasks)
+    is_daily = "program" in kinds
+    trim: Trim = iter
+    if is_daily and request.options.tail < _NO_LINES and not sources.has_task_ids:
+        of_services = await list_tasks(control, service_ids=list(services)) if services else []
+        trim = ReplicaTails(int(flags["tail"]), [*tasks, *of_services])
+    is_whole = not (flags["since"] or flags["until"] or flags["streams"])
+    explains = is_whole and flags["output_format"] == "text" and (is_daily or sys.stderr.isatty())
+    if explains and request.options.follow:
+        await suggest_unbuffered(control, services)
     printer = create_printer(control, services, flags)
     try:
-        printed = await _print_logs(control, request, printer)
+        printed = await _print_logs(control, request, printer, trim)
     except asyncio.CancelledError:  # Ctrl+C is the usual way to stop --follow
         return ExitStatus.INTERRUPTED
     finally:
         printer.close()
     if services and not flags["follow"] and sys.stderr.isatty():
         await _note_down_nodes(control)
-    if not printed and sys.stderr.isatty():
+    if printed or (explains and await suggest_unbuffered(control, services)):
+        return 0
+    if sys.stderr.isatty():
         hint = " in this period" if flags["since"] or flags["until"] else f"; {_BUFFERING_HINT}"
         click.echo(f"no output from {', '.join(names) or 'any program'}{hint}", err=True)
     return 0
 
 
 async def _print_logs(
-    control: Control, request: api.SubscribeLogsRequest, printer: TextPrinter | JsonPrinter
+    control: Control,
+    request: api.SubscribeLogsRequest,
+    printer: TextPrinter | JsonPrinter,
+    trim: Trim,
 ) -> bool:
     """Print the available lines before raising any error. Return whether there were any."""
     from grpc import StatusCode, aio  # noqa: PLC0415 - deferred for startup time
@@ -124,7 +141,7 @@ async def _print_logs(
         timeout = max(0, until - time.time()) + _DELIVERY_SECONDS if is_limited else None
         try:
             responses = control.logs.SubscribeLogs(request, timeout=timeout)
-            async for messages in in_order(responses, follow=follow):
+            async for messages in in_order(responses, follow=follow, trim=trim):
                 for message in messages:
                     is_due = until == math.inf or times.seconds(message.timestamp) <= until
                     if is_due and not (positions and positions.is_replayed(message)):
@@ -141,6 +158,7 @@ async def _print_logs(
             printer.flush()
             await wait_for_manager(control, error)
             positions.rewind(request.options)
+            trim = iter
         else:
             return printed
 

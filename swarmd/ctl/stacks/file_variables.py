@@ -28,11 +28,11 @@ class FileVariables(NamedTuple):
     warnings: list[str]
 
 
-def read(paths: Sequence[str]) -> FileVariables:
+def read(paths: Sequence[str], *, prefers_files: bool = False) -> FileVariables:
     """Read the files, or raise SwarmError."""
     files = [(path, _read_file(path)) for path in paths]
     warnings: list[str] = []
-    values = env_files.merge_dotenv(files, os.environ, warnings.append)
+    values = env_files.merge_dotenv(files, os.environ, warnings.append, prefers_files=prefers_files)
     old = dict(item for path, data in files for item in env_files.parse_dotenv(data, path).items())
     changed = (name for name in old if old[name] != values[name] and name not in os.environ)
     return FileVariables(values, {name: old[name] for name in changed}, warnings)

@@ -143,7 +143,7 @@ def test_new_program_runs_as_it_was_typed(node, shell):
     assert process.cmdline()[3:] == ["{{.Node.ID}} $HOME", "--help"]
     assert (process.cwd(), process.uids().real) == (str(shell.directory), os.getuid())
     assert [process.environ().get(name) for name in ("PYTHONUNBUFFERED", "TOKEN")] == ["1", None]
-    follow(node, shell.run("start bot -- true", 1), "swarmd rm")
+    follow(node, Shell(node, node.root).run("start bot -- true", 1), "swarmd rm")
     assert not process.is_running()
 
 

@@ -19,6 +19,7 @@ def test_help_fits_one_screen_without_truncation():
     assert len(page.splitlines()) <= 30
     assert "..." not in page.partition("Daily commands:")[2]
     assert "swarmd run --help" in page
+    assert "swarmctl" in page
 
 
 @pytest.mark.parametrize(

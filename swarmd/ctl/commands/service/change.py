@@ -80,7 +80,7 @@ async def create(
     spec = new_spec(flags)
     check_command(spec)
     _print_warnings(await host_hints.suggest(control, spec))
-    await _resolve_references(control, spec, flags)
+    await resolve_references(control, spec, flags)
     if not (flags["no_resolve_image"] or is_pinning_disabled()):
         await pin_images([(spec, None)])
     await option_support.check_managers(control.api.ListNodes, spec)
@@ -90,7 +90,7 @@ async def create(
     _print_warnings(service_warnings.of_spec(spec))
     _print_warnings(replica_data.scaling_warnings(api.ServiceSpec(), spec))
     with optional():
-        await _warn_about_placement_and_ports(control, response.service.spec)
+        await warn_about_placement_and_ports(control, response.service.spec)
     change = Change(service=response.service, kind=Deployment.CREATE)
     status = await wait_for(control, [change], Options(detach, quiet, timeout_seconds), "Created")
     if not (status or detach):
@@ -98,22 +98,22 @@ async def create(
     return status
 
 
-async def _resolve_references(
+async def resolve_references(
     control: Control, spec: api.ServiceSpec, flags: dict[str, Any]
 ) -> None:
     """Apply the flags that require a lookup on the manager or in the Docker configuration."""
     if flags.get("network") is not None:
         await set_network(control, spec, flags["network"])
-    await change_networks(control, spec, flags["network_add"], flags.get("network_rm", ()))
+    await change_networks(control, spec, flags.get("network_add", ()), flags.get("network_rm", ()))
     for kind in ("secret", "config"):
         remove_references(spec, kind, flags.get(f"{kind}_rm", ()))
-        await add_references(control, spec, kind, flags[f"{kind}_add"])
+        await add_references(control, spec, kind, flags.get(f"{kind}_add", ()))
     await match_secret_variables(control, spec)
     if any(flags.get(name) for name in ("publish_add", "network_add", "network", "domains")):
         # The manager also needs the reports, to accept the networks of a host process.
         members = await wait_for_reports(lambda: list_all(control, "node"))
         if not routing_mesh.is_available(spec, members):
-            _print_warnings(fall_back_to_host_mode(spec, flags["publish_add"]))
+            _print_warnings(fall_back_to_host_mode(spec, flags.get("publish_add", ())))
         targets = {attachment.target for attachment in spec.task.networks}
         attached = [
             item
@@ -121,9 +121,9 @@ async def _resolve_references(
             if item.id in targets and networks.spans_nodes(item)
         ]
         _print_warnings(cluster_warnings.of_attachments(spec.task, attached, members))
-    if flags["with_registry_auth"] and images.is_host(spec.task.container.image):
+    if flags.get("with_registry_auth") and images.is_host(spec.task.container.image):
         _print_warnings(["--with-registry-auth is ignored: a host process has no image"])
-    elif flags["with_registry_auth"]:
+    elif flags.get("with_registry_auth"):
         auth = await asyncio.to_thread(require_registry_auth, spec.task.container.image)
         spec.task.container.pull_options.registry_auth = auth
 
@@ -133,7 +133,7 @@ def _print_warnings(warnings: Iterable[str]) -> None:
         click.echo(f"Warning: {printable(warning)}", err=True)
 
 
-async def _warn_about_placement_and_ports(control: Control, spec: api.ServiceSpec) -> None:
+async def warn_about_placement_and_ports(control: Control, spec: api.ServiceSpec) -> None:
     """Warn about placement rules and published ports that the cluster cannot satisfy."""
     placement = spec.task.placement
     mistakes = [message for *_, message in find_mistakes(placement)]
@@ -268,7 +268,7 @@ async def _apply_flags(
     """Return the changed spec. A stopped service stays stopped, unless --replicas is given."""
     spec = stopping.started(base)
     merge(spec, flags)
-    await _resolve_references(control, spec, flags)
+    await resolve_references(control, spec, flags)
     stays_stopped = stopping.is_stopped(base) and flags["replicas"] is None
     return stopping.stopped(spec) if stays_stopped else spec
 
@@ -297,7 +297,7 @@ async def _update(control: Control, service: api.Service, spec: api.ServiceSpec)
     )
     if new != old:
         with optional():
-            await _warn_about_placement_and_ports(control, response.service.spec)
+            await warn_about_placement_and_ports(control, response.service.spec)
     return response.service
 
 

@@ -1,0 +1,186 @@
+"""Start an operation on the manager, follow it and report its outcome."""
+
+import contextlib
+import os
+import time
+from collections.abc import Sequence
+from typing import Any, Final
+
+from swarmd.ctl.json_client import Manager
+from swarmd.ctl.json_messages import (
+    Deployment,
+    DeploymentFailure,
+    Fields,
+    GetDeploymentResponse,
+    ListProgramsResponse,
+    Program,
+    Progress,
+    StartDeploymentResponse,
+)
+from swarmd.ctl.output import words
+from swarmd.ctl.output.render import echo_wrapped
+from swarmd.errors import ExitStatus, SwarmError, UnavailableError
+
+_PAST: Final = {"start": "Started", "stop": "Stopped", "restart": "Restarted", "change": "Changed"}
+_OUTPUT_LINES: Final = 10
+_RECONNECT_SECONDS: Final = 60.0
+_POLL_SECONDS: Final = 0.5
+_NOTICE_SECONDS: Final = 5.0
+_SLOW_SECONDS: Final = 15.0
+_ID_CHARS: Final = 25
+
+
+class Operation:
+    """The client's side of one operation, which the manager stores as a deployment."""
+
+    def __init__(
+        self,
+        manager: Manager,
+        verb: str,
+        subject: str,
+        names: Sequence[str],
+        *,
+        is_quiet: bool = False,
+    ) -> None:
+        self.is_quiet = is_quiet
+        self._manager = manager
+        self._verb = verb
+        self._subject = subject
+        self._status = words.command("status" if names[1:] else f"status {names[0]}")
+        self._id = os.urandom(_ID_CHARS).hex()[:_ID_CHARS]
+        self._began_at = time.monotonic()
+        self._printed: set[str] = set()
+
+    @property
+    def _seconds(self) -> float:
+        return time.monotonic() - self._began_at
+
+    def begin(self, fields: Fields, timeout: float) -> StartDeploymentResponse:
+        """Start the operation, after any deployment that has the lock of one of its stacks."""
+        fields = {"id": self._id, "action": self._verb.upper(), "timeout_seconds": timeout} | fields
+        while True:
+            response = StartDeploymentResponse(self._call("StartOperation", **fields))
+            if not (other := response.other):
+                if response.deployment.action == "SERVICE_CHANGE":
+                    self._verb = "change"
+                return response
+            obstacle = (
+                f"{other.origin.author} is still changing {other.subject}; you can cancel that"
+                f" with `swarmctl deployment cancel {other.id}`"
+            )
+            if timeout and self._seconds > timeout:
+                raise SwarmError(f"nothing was changed: {obstacle}")
+            self._notify(f"Waiting: {obstacle}")
+            if other.detached:
+                self._call("CancelDeployment", id=other.id, only_if_blocked=True)
+            time.sleep(_POLL_SECONDS)
+
+    def follow(self, deployment: Deployment) -> Deployment:
+        """Wait for the end, and explain a delay."""
+        try:
+            while deployment.state in ("RUNNING", "ROLLING_BACK"):
+                version = deployment.meta.version.index
+                response = GetDeploymentResponse(
+                    self._call("GetDeployment", id=self._id, known_version=version)
+                )
+                deployment = response.deployment
+                if deployment.state == "ROLLING_BACK":
+                    self._notify(f"Rolling back {self._subject}")
+                    continue
+                for entry in response.progress:
+                    self._explain_delay(entry)
+        except KeyboardInterrupt:
+            self._notify(f"The {self._verb} continues in the background: see `{self._status}`")
+            raise
+        return deployment
+
+    def _explain_delay(self, progress: Progress) -> None:
+        reasons = words.brief_error("; ".join(progress.reasons))
+        is_unusual = reasons or self._verb == "stop"
+        if self._seconds > (_NOTICE_SECONDS if is_unusual else _SLOW_SECONDS):
+            text = f"Waiting for {progress.service.spec.annotations.name} to {self._verb}"
+            self._notify(f"{text}: {reasons}" if reasons else text)
+
+    def report(self, deployment: Deployment, *, shows_output: bool = False) -> ExitStatus:
+        for warning in deployment.warnings:
+            echo_wrapped(warning, "Warning: ", err=True)
+        if deployment.state != "SUCCEEDED":
+            self._report_failure(deployment)
+            return ExitStatus.FAILED
+        if self.is_quiet:
+            return ExitStatus.CLEAN
+        if any(member.change != "NONE" for member in deployment.members):
+            seconds = max(0.1, self._seconds)
+            if shows_output:
+                self._show_first_output()
+            echo_wrapped(f"{_PAST[self._verb]} {self._subject} in {seconds:.1f} s")
+            return ExitStatus.CLEAN
+        if shows_output:
+            echo_wrapped(f"Nothing changed: {self._subject} already has this command and options")
+            return ExitStatus.CLEAN
+        remarks = [f"{item.name} {item.remark or 'is not running'}" for item in deployment.members]
+        echo_wrapped(f"Nothing to {self._verb}: {words.listed(remarks)}")
+        return ExitStatus.FAILED if self._verb == "restart" else ExitStatus.CLEAN
+
+    def _show_first_output(self) -> None:
+        """Show the lines in which a program that keeps running may report an error."""
+        program = self._read(self._subject, first_output=True)
+        if program.next_run_at:
+            echo_wrapped(words.clock(program.next_run_at), "Next run  ")
+            return
+        for line in program.details.output[:_OUTPUT_LINES]:
+            echo_wrapped(line.text.expandtabs(), "  | ")
+        if program.details.output[_OUTPUT_LINES:]:
+            echo_wrapped(f"`{words.command(f'logs {self._subject}')}` shows the rest", "  ")
+
+    def _report_failure(self, deployment: Deployment) -> None:
+        if not deployment.failures:
+            echo_wrapped(words.brief_error(deployment.cause), err=True)
+        for failure in deployment.failures:
+            echo_wrapped(words.brief_error(failure.message), err=True)
+            for line in self._output_of(failure):
+                echo_wrapped(line.expandtabs(), "  | ", err=True)
+        if skipped := [member.name for member in deployment.members if member.pending]:
+            self._notify(f"Not {_PAST[self._verb].lower()}: {', '.join(skipped)}")
+        advice = f"see `{self._status}`"
+        if deployment.members[0].change == "CREATE":
+            remove = words.command(f"rm {self._subject}")
+            advice = f"swarmd keeps trying until you correct this command or run `{remove}`"
+        elif deployment.state == "ROLLED_BACK":
+            advice = f"rolled back to revision {deployment.restored}"
+        elif deployment.restored:
+            advice = f"rolled back to revision {deployment.restored}, which fails too: {advice}"
+        self._notify(f"Failed to {self._verb} {self._subject}: {advice}")
+
+    def _output_of(self, failure: DeploymentFailure) -> Sequence[str]:
+        """Return the stored output, or the current one if that was late or needs another role."""
+        if not failure.task_id or list(failure.output) not in ([], ["REDACTED"]):
+            return failure.output
+        if self._verb == "change":  # the current output may be that of another revision
+            return failure.output
+        return [line.text for line in self._read(failure.service).details.output]
+
+    def _read(self, service: str, **request: Any) -> Program:
+        """Return a service's details, or none if it is gone. 0.6.0 knows only the plain name."""
+        for name in (f"service/{service}", service):
+            with contextlib.suppress(SwarmError):
+                found = self._manager.call("Programs/ListPrograms", names=[name], **request)
+                return ListProgramsResponse(found).programs[0]
+        return Program()
+
+    def _notify(self, text: str) -> None:
+        if text not in self._printed:
+            self._printed.add(text)
+            echo_wrapped(text, err=True)
+
+    def _call(self, method: str, **request: Any) -> Fields:
+        """Call a method that is safe to repeat, across a manager restart or a leader change."""
+        deadline = time.monotonic() + _RECONNECT_SECONDS
+        while True:
+            try:
+                return self._manager.call(f"Deployments/{method}", **request)
+            except UnavailableError as error:
+                if time.monotonic() > deadline:
+                    raise SwarmError(f"the outcome is unknown: {error}") from error
+                self._notify(f"Waiting up to {_RECONNECT_SECONDS:g} s for a manager: {error}")
+            time.sleep(_POLL_SECONDS)
