@@ -1,6 +1,7 @@
-"""The daily commands with a node of 0.5.0, and their stored data after a downgrade."""
+"""The daily commands with an older node, and their stored data after a downgrade."""
 
 import re
+import subprocess
 
 import pytest
 
@@ -55,3 +56,39 @@ def test_commands_before_and_after_the_upgrade(tmp_path):
         for words in ("deployment ls", "explain shop_web", "stack history shop", "stack stop shop"):
             assert node.ctl(*words.split()).returncode == 0
         assert "swarmd is stopped" in shell.run("stop")
+
+
+@pytest.mark.timeout(240)
+def test_programs_and_stacks_of_0_6_0_can_be_changed(tmp_path):
+    old = install_release(check_out(RELEASES["0.6.0"], tmp_path / "source"), tmp_path / "old")
+    new = install_release(ROOT, tmp_path / "new")
+    with UpgradableNode("--engine-addr=supervisor://") as node:
+        node.use(old)
+        node.start()
+        shell = Shell(node, tmp_path / "shop")
+        shell.directory.mkdir()
+        (shell.directory / "compose.yml").write_text(COMPOSE.replace("1d", "${TIME:-1d}"))
+        (shell.directory / ".env").write_text("TIME=2d")
+        subprocess.run(
+            [old / "bin/swarmd", "start", "bot", "--", "sleep", "1d"],
+            cwd=shell.directory,
+            env=node.environment | {"SWARMD_STATE_DIR": str(node.state_dir), "SUDO_USER": ""},
+            check=True,
+        )
+        shell.run("start two --env A=1 -- sleep 1d")
+        assert "already exists" in shell.run("start two -- sleep 2d", 1)
+        assert ".env is not read" in shell.run("deploy")
+
+        switch_release(node, new)
+        before = node.settled()
+        assert "--env PATH" in shell.run("start bot -- sleep 1d")
+        assert node.settled() == before
+        assert "+ env PATH" in shell.run("start bot -- sleep 2d")
+        shell.run("start two -- sleep 2d")
+        assert shell.screen("deploy --env-file .env", "")[1] == 0
+
+        switch_release(node, old)
+        assert node.ctl("restart", "bot", "shop").returncode == 0
+        switch_release(node, new)
+        assert "Using .env" in shell.run("deploy")
+        assert "Nothing changed" in shell.run("start bot -- sleep 2d")

@@ -37,7 +37,7 @@ def dotenv_hint(context: Directory, names: Iterable[str]) -> str:
         return ""
     defined = ", ".join(name for name in names if name in variables)
     advice = f"load it with `--env-file {shlex.quote(str(path))}`"
-    return f".env defines {defined}, but is not read for stacks: {advice}" if defined else ""
+    return f".env defines {defined}, but is not read for this stack: {advice}" if defined else ""
 
 
 @contextmanager

@@ -38,6 +38,10 @@ class LoadContext:
     """The drivers of the cluster's overlay networks, by network name."""
     deployed: Mapping[str, api.ServiceSpec] = field(default_factory=dict)
     """The stack's current services, by Compose name. They keep using overlays that they have."""
+    as_compose: bool = False
+    """Whether the command is `deploy`, which follows Compose and not `docker stack`."""
+    is_only_node: bool = False
+    """Whether the client runs on the cluster's only node, so that its paths are the node's."""
 
     @property
     def has_overlay(self) -> bool:
@@ -120,8 +124,15 @@ def load(
     files: Sequence[tuple[str, bytes]], context: LoadContext, *, interpolate: bool = True
 ) -> Project:
     """Load a project from `(name, contents)` pairs, or raise ComposeError."""
-    diagnostics = Diagnostics()
     sources = tuple(yaml_reader.read(name, data) for name, data in files)
+    return load_documents(sources, context, interpolate=interpolate)
+
+
+def load_documents(
+    sources: tuple[yaml_reader.Document, ...], context: LoadContext, *, interpolate: bool = True
+) -> Project:
+    """Load a project from parsed files, which stay unchanged, or raise ComposeError."""
+    diagnostics = Diagnostics()
     unset: variables.Unset = []
     with add_dotenv_hint(context):
         values = [
@@ -136,7 +147,7 @@ def load(
     diagnostics.notices += (
         _apply_profiles(merged.get("services", {}), context) if interpolate else []
     )
-    hints = filter(None, [dotenv_hint(context, diagnostics.unset)])
+    hints = filter(None, [] if context.as_compose else [dotenv_hint(context, diagnostics.unset)])
     return Project(
         merged, sources, (*_format_warnings(diagnostics), *hints), unset, context.environment
     )
@@ -156,7 +167,9 @@ def _load_document(
         _check_version(value)
         if interpolate:
             previous_count = len(unset)
-            value = variables.interpolate(value, context.environment, unset)
+            value = variables.interpolate(
+                value, context.environment, unset, as_compose=context.as_compose
+            )
             for name, key_path in unset[previous_count:]:
                 diagnostics.unset.setdefault(name, f"{source.name}:{source.line(key_path)}")
         canonical = FILE.read(value, (), diagnostics)

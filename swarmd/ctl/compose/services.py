@@ -66,9 +66,8 @@ def service_spec(
     key_path = ("services", name)
     image = service.get("image", "")
     if not image:
-        raise ComposeError(
-            "image is missing", (*key_path, "image") if "image" in service else key_path
-        )
+        reason = f"image is missing: {_describe_image_choices(name, project)}"
+        raise ComposeError(reason, (*key_path, "image") if "image" in service else key_path)
     if not images.is_image_name(image):
         raise ComposeError(f"{excerpt(image)!r} is not a valid image name", (*key_path, "image"))
     deploy = _deploy_settings(service, key_path)
@@ -116,6 +115,17 @@ def service_spec(
         spec.task.log_driver.name = service["logging"].get("driver", "")
         spec.task.log_driver.options.update(service["logging"].get("options", {}))
     return spec, warnings
+
+
+def _describe_image_choices(name: str, project: Project) -> str:
+    as_process = "add `image: host` to run its command directly on the server"
+    build = ("services", name, "build")
+    if any(source.nearest(build) == build for source in project.sources):
+        return (
+            "swarmd does not build images. Add `image: NAME` beside `build` and run `docker compose"
+            f" build`, or {as_process}"
+        )
+    return f"name a container image, or {as_process}"
 
 
 def _deploy_settings(service: Value, key_path: KeyPath) -> Value:

@@ -146,7 +146,7 @@ def _service_warnings(
     for name, service in project.section("services").items():
         configured = service.get("working_dir", "")
         resolved = working_dir(service, context)
-        if resolved != configured and resolved.startswith("/"):
+        if resolved != configured and resolved.startswith("/") and not context.is_only_node:
             key_path: KeyPath = ("services", name, "working_dir")
             yield str(
                 project.locate(

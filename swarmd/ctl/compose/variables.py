@@ -9,7 +9,8 @@ $$                  A literal dollar sign.
 With a colon (`:-`, `:+`, `:?`), an empty variable is treated as unset.
 
 Defaults can be nested, as in `${A:-${B:-c}}`. As in Docker stacks, a default that contains no `${`
-is literal, so `${HASH:-$2y$10$abc}` preserves the hash.
+is literal. With `as_compose`, `$NAME` and `$$` apply there too, unless the default has another `$`:
+`${HASH:-$2y$10$abc}` always preserves the hash.
 """
 
 import re
@@ -22,6 +23,7 @@ from swarmd.ctl.compose.errors import ComposeError, KeyPath
 
 _NAME: Final = "[_a-zA-Z][_a-zA-Z0-9]*"
 _VARIABLE: Final = re.compile(rf"\$(?:(\$)|({_NAME})|\{{({_NAME})(?:\}}|(:?[-?+])))?", re.ASCII)
+_ONLY_VARIABLES: Final = re.compile(rf"(?:[^$]|\$\$|\${_NAME})*+", re.ASCII)
 _BRACE: Final = re.compile(r"\$\{|\}")
 _QUOTED: Final = re.compile(r"""(?<!\w)(['"])((?:\\.|[^\\])*?)\1""")
 
@@ -37,29 +39,40 @@ class Interpolated(str):
 
 
 def interpolate(
-    value: Any, environment: Mapping[str, str], unset: Unset | None = None, key_path: KeyPath = ()
+    value: Any,
+    environment: Mapping[str, str],
+    unset: Unset | None = None,
+    key_path: KeyPath = (),
+    *,
+    as_compose: bool = False,
 ) -> Any:
     """Substitute variables recursively in values, but not in keys, or raise ComposeError.
 
     Each use of an unset variable without a default is appended to `unset`.
     """
     if isinstance(value, str):
-        result = substitute(value, environment, unset, key_path)
+        result = substitute(value, environment, unset, key_path, as_compose=as_compose)
         return value if result == value else Interpolated(result)
     if isinstance(value, dict):
         return {
-            key: interpolate(item, environment, unset, (*key_path, key))
+            key: interpolate(item, environment, unset, (*key_path, key), as_compose=as_compose)
             for key, item in value.items()
         }
     if isinstance(value, list):
         return [
-            interpolate(item, environment, unset, (*key_path, i)) for i, item in enumerate(value)
+            interpolate(item, environment, unset, (*key_path, i), as_compose=as_compose)
+            for i, item in enumerate(value)
         ]
     return value
 
 
 def substitute(
-    text: str, environment: Mapping[str, str], unset: Unset | None = None, key_path: KeyPath = ()
+    text: str,
+    environment: Mapping[str, str],
+    unset: Unset | None = None,
+    key_path: KeyPath = (),
+    *,
+    as_compose: bool = False,
 ) -> str:
     """Expand one string. Raise ComposeError for a stray `$` or an unset required variable."""
     parts, position = [], 0
@@ -77,8 +90,8 @@ def substitute(
         if escaped:
             parts.append("$")
         elif uses_operand(operator, environment.get(name)):
-            if "${" in operand:
-                operand = substitute(operand, environment, unset, key_path)
+            if "${" in operand or (as_compose and _ONLY_VARIABLES.fullmatch(operand)):
+                operand = substitute(operand, environment, unset, key_path, as_compose=as_compose)
             if operator.endswith("?"):
                 detail = f": {operand}" if operand else ""
                 raise ComposeError(f"the variable {name} must be set{detail}", key_path)

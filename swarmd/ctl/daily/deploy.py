@@ -1,31 +1,50 @@
 """The `deploy` command."""
 
-import asyncio
+import contextlib
 import re
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
 import click
 
 from swarmd.api.labels import STACK
-from swarmd.api.protos.revisions_pb2 import ListStackRevisionsRequest
+from swarmd.api.protos.revisions_pb2 import (
+    FileChoices,
+    ListStackRevisionsRequest,
+    ListStackRevisionsResponse,
+)
 from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import list_labelled
 from swarmd.ctl.commands.stack import files
 from swarmd.ctl.completion import complete_files
+from swarmd.ctl.compose import other_formats, variables
+from swarmd.ctl.compose.errors import ComposeError
+from swarmd.ctl.daily import optional_files
 from swarmd.ctl.rollout.options import Options, deployment_options
+from swarmd.ctl.settings import current_settings
 from swarmd.ctl.stacks import attempts
+from swarmd.ctl.stacks.sources import STDIN, Sources, absolute
 from swarmd.ctl.supervisord import detection
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmError
+from swarmd.rpc.lists import if_supported
 
 _FILE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 
 
+class _DeployCommand(SwarmCommand):
+    def invoke(self, ctx: click.Context) -> Any:
+        settings = current_settings(ctx)
+        if settings.first_start is not None and not settings.hosts:
+            raise click.ClickException(
+                "this server has no node yet: run `swarmd start`, and then deploy again"
+            )
+        return super().invoke(ctx)
+
+
 @click.command(
-    cls=SwarmCommand,
+    cls=_DeployCommand,
     examples="swarmctl deploy\nswarmctl deploy --name staging compose.yml compose.staging.yml",
 )
 @click.argument("paths", metavar="[FILE]...", nargs=-1, shell_complete=complete_files)
@@ -34,82 +53,153 @@ _FILE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "doc
 @deployment_options
 @with_control
 async def deploy(
-    control: Control, paths: tuple[str, ...], name: str | None, options: Options, **flags: Any
+    control: Control,
+    paths: tuple[str, ...],
+    name: str | None,
+    env_paths: tuple[str, ...],
+    options: Options,
+    **flags: Any,
 ) -> int:
     """Deploy a Compose file, and roll back if that fails
 
     The default is the compose.yml or docker-compose.yml of this directory. Later files override
     earlier ones. Only the programs that have changed are restarted.
 
+    For a new stack, this asks once whether to use .env and compose.override.yml. The stack
+    remembers the answer, and also any --env-file that you name on a terminal.
+
     FILE can also be this server's supervisord.conf. swarmd then replaces that supervisord, and
     supervisorctl keeps working.
     """
     if name is not None and not name.strip():
         raise click.BadParameter("the name is empty", param_hint="--name")
-    if name is None and "-" in paths:
+    if name is None and STDIN in paths:
         raise click.UsageError("A file from standard input needs --name.")
     if name and not flags["dry_run"]:
         attempts.remember(control.settings, name)
-    found = [await asyncio.to_thread(find_file, path) for path in paths or (".",)]
-    name = name or await _choose_name(control, found, flags)
+    sources = Sources(tuple(map(find_file, paths or (".",))), env_paths, as_compose=True)
+    options = replace(options, is_daily=True)
+    if path := detection.find_file(control.settings, sources.paths):
+        from swarmd.ctl.supervisord.deploy import choose_name  # noqa: PLC0415 - slow to import
+
+        name, choices = name or await choose_name(control, path), None
+    else:
+        finds_override = not paths or (len(paths) == 1 and sources.paths != paths)
+        project = _Project(control, name, finds_override, flags["dry_run"], options)
+        name, sources, choices = await project.resolve(sources)
     if not flags["dry_run"]:
         attempts.remember(control.settings, name)
-    options = replace(options, is_daily=True)
     return await files.deploy(
-        control, name, files=found, rollback_on_failure=True, options=options, **flags
+        control,
+        name,
+        sources=sources,
+        choices=choices,
+        rollback_on_failure=True,
+        options=options,
+        **flags,
     )
 
 
 def find_file(path: str) -> str:
     """Return the path of a file, or that of a directory's Compose file."""
-    if path != "-" and not (path and Path(path).exists()):
+    if path == STDIN:
+        return path
+    place = absolute(path)
+    if not (path and place.exists()):
         raise InvalidArgumentError(f"file {path!r} does not exist; to name the stack, use --name")
-    if not Path(path).is_dir():
+    if not place.is_dir():
         return path
     found = [str(file) for name in _FILE_NAMES if (file := Path(path, name)).exists()]
-    if len({Path(file).resolve() for file in found}) != 1:
-        problem = f"both {' and '.join(found[:2])}" if found else "no compose.yml"
-        raise InvalidArgumentError(
-            f"{Path(path).absolute()} has {problem}: name the file to deploy"
-        )
+    if len({Path(file).resolve() for file in found}) > 1:
+        both = " and ".join(found[:2])
+        raise InvalidArgumentError(f"{place} has both {both}: name the file to deploy")
+    if not found:
+        others = (other_formats.describe(str(file)) for file in sorted(Path(path).glob("*")))
+        advice = next(filter(None, others), "name the file to deploy")
+        raise InvalidArgumentError(f"{place} has no compose.yml: {advice}")
     return found[0]
 
 
-async def _choose_name(control: Control, paths: list[str], flags: dict[str, Any]) -> str:
-    """Return the name in the files, or else the directory's unless another directory has it."""
-    if path := await asyncio.to_thread(detection.find_file, control.settings, paths):
-        from swarmd.ctl.supervisord.deploy import choose_name  # noqa: PLC0415 - slow to import
+@dataclass(slots=True)
+class _Project:
+    """Finds the stack of some Compose files, and the optional files that it uses."""
 
-        return await choose_name(control, path)
-    directory = files.source_directory(paths)
-    try:
-        if declared := await asyncio.to_thread(files.declared_name, paths, flags["env_paths"]):
-            return declared
-    except SwarmError:
-        # A rollback after this failure must not undo the last deployment from this directory.
-        for stack in () if flags["dry_run"] else await _stacks(control):
-            if await _directory_of(control, stack) == directory:
-                await attempts.reject(control, stack)
-        raise
-    name = re.sub(r"[^a-z0-9_-]", "", Path(directory).name.lower()).strip("_-")
-    if not name:
-        raise InvalidArgumentError(f"{directory} is no name for a stack: choose one with --name")
-    if (
-        name in await _stacks(control)
-        and (other := await _directory_of(control, name)) != directory
-    ):
-        raise FailedPreconditionError(
-            f"stack {name} was deployed from {other or 'an unknown directory'}, so nothing was"
-            f" changed: add `--name {name}` to update it from here, or choose another name"
+    control: Control
+    name: str | None
+    finds_override: bool
+    dry_run: bool
+    options: Options
+
+    async def resolve(self, sources: Sources) -> tuple[str, Sources, FileChoices | None]:
+        """Return the stack's name, its sources, and its choices if they have changed."""
+        stacks, name = await _stacks(self.control), self.name
+        try:
+            name = name or await self._guess_name(sources, stacks)
+            stored = (await self._history(name)).file_choices if name in stacks else FileChoices()
+            remembers = optional_files.is_interactive() and not self.dry_run
+            is_new = name not in stacks
+            chooser = optional_files.Chooser(name, stored, is_new=is_new, remembers=remembers)
+            sources = chooser.choose(sources, finds_override=self.finds_override)
+            name = self.name or _declared_name(sources) or name
+        except SwarmError:
+            # A rollback after this failure must not undo the stack's last deployment.
+            for stack in () if self.dry_run else stacks:
+                if stack == name or (not name and await self._is_from(stack, sources)):
+                    await attempts.reject(self.control, stack)
+            raise
+        optional_files.warn_about_settings(
+            sources, name, has_files=not self.finds_override, has_name=bool(self.name)
         )
-    return name
+        for path in chooser.recalled:
+            self.options.remark(f"Using {path}")
+        return name, sources, None if chooser.choices == stored else chooser.choices
+
+    async def _guess_name(self, sources: Sources, stacks: set[str]) -> str:
+        """Return the name in the files, or else the directory's unless another directory has it."""
+        complete = optional_files.with_all(sources, finds_override=self.finds_override)
+        with contextlib.suppress(SwarmError):  # an optional file may set the name
+            if (other := _declared_name(complete)) in stacks:
+                choices = (await self._history(other)).file_choices
+                if choices.env_files.paths or choices.override.paths:
+                    return other
+        sources.documents()  # an invalid file has no name
+        with contextlib.suppress(ComposeError):  # `.env` may have a required variable
+            if declared := _declared_name(sources):
+                return declared
+        directory = sources.real_directory
+        name = re.sub(r"[^a-z0-9_-]", "", Path(directory).name.lower()).strip("_-")
+        if not name:
+            raise InvalidArgumentError(
+                f"{directory} is no name for a stack: choose one with --name"
+            )
+        if name in stacks and (other := (await self._history(name)).directory) != directory:
+            raise FailedPreconditionError(
+                f"stack {name} was deployed from {other or 'an unknown directory'}, so nothing was"
+                f" changed: add `--name {name}` to update it from here, or choose another name"
+            )
+        return name
+
+    async def _is_from(self, stack: str, sources: Sources) -> bool:
+        return (await self._history(stack)).directory == sources.real_directory
+
+    async def _history(self, stack: str) -> ListStackRevisionsResponse:
+        request = ListStackRevisionsRequest(name=stack)
+        response = await if_supported(self.control.releases.ListStackRevisions(request))
+        return response or ListStackRevisionsResponse()
+
+
+def _declared_name(sources: Sources) -> str:
+    """Return the top-level `name` of the files, or ""."""
+    environment = sources.context().environment
+    for document in reversed(sources.documents()):
+        if isinstance(document.value, dict) and (text := document.value.get("name")):
+            try:
+                return variables.substitute(str(text), environment, as_compose=True)
+            except ComposeError as error:
+                raise ComposeError(error.reason, ("name",), file=document.name) from error
+    return ""
 
 
 async def _stacks(control: Control) -> set[str]:
     members = await list_labelled(control, "service", {STACK: ""})
     return {service.spec.annotations.labels[STACK] for service in members} - {""}
-
-
-async def _directory_of(control: Control, stack: str) -> str:
-    request = ListStackRevisionsRequest(name=stack)
-    return str((await call_releases(control, "ListStackRevisions", request)).directory)

@@ -15,7 +15,7 @@ from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.urls import show_urls
-from swarmd.ctl.stacks import attempts
+from swarmd.ctl.stacks import attempts, new_programs
 from swarmd.ctl.stacks.deploy import DeploySettings, network_warnings, prepare
 from swarmd.ctl.stacks.dry_run import describe_deployment, list_differences
 
@@ -45,6 +45,10 @@ async def run(
         attempts.remember(control.settings, desired.name, request.id)
         specs = await prepare(control, desired, settings, options.report)
         options.differences.update(await list_differences(control, desired, specs))
+        if options.is_daily:
+            existing = await list_stack_objects(control, "service", desired.name)
+            added = [spec for name, spec in specs.items() if name not in existing]
+            options.differences.update(await new_programs.describe(control, added))
         request.ClearField("specs")
         request.specs.extend(specs.values())
         await _print_deploy_warnings(control, desired, members)

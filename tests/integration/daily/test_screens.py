@@ -52,7 +52,7 @@ def test_ordinary_day():
     noon = f"UTC{time.gmtime().tm_hour - 12:+}"  # no time needs a date
 
     def see(line):
-        text, status = shell.screen(line, TZ=noon)
+        text, status = shell.screen(line, TZ=noon, PATH="/usr/bin:/bin")
         assert max(map(len, text.splitlines())) <= COLUMNS, text
         assert len(text.splitlines()) < 24, text
         text = text.replace(str(node.root), "/srv")

@@ -1,9 +1,7 @@
 """The `swarmctl stack deploy` and `config` commands, which read Compose files."""
 
 import asyncio
-import os
-import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
@@ -13,6 +11,7 @@ import click
 from swarmd.api import labels
 from swarmd.api.networks import NODES
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
+from swarmd.api.protos.revisions_pb2 import FileChoices
 from swarmd.api.runtime import host_tasks, images
 from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.command_line.click_extensions import SwarmCommand
@@ -23,21 +22,20 @@ from swarmd.ctl.client.resolve import list_all, list_stack_objects
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.network_support import excluded_node_warnings, with_cluster_networks
-from swarmd.ctl.compose.project import LoadContext, Project, load, read_file
+from swarmd.ctl.compose.project import LoadContext, Project, load_documents
 from swarmd.ctl.compose.stack import Stack, build_stack
-from swarmd.ctl.compose.text import MAX_FILE_BYTES
 from swarmd.ctl.compose.yaml_writer import with_absolute_paths, write
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.options import Options, deployment_options
-from swarmd.ctl.stacks import attempts, file_variables, limited, rollout
+from swarmd.ctl.stacks import attempts, file_variables, limited, new_programs, rollout
 from swarmd.ctl.stacks.deploy import (
     DeploySettings,
 )
+from swarmd.ctl.stacks.sources import Sources
 from swarmd.ctl.supervisord import detection
 from swarmd.ctl.values import Strings, flatten
 from swarmd.errors import InvalidArgumentError, SwarmError
 
-_STDIN: Final = "-"
 _files_option: Final = click.option(
     "-c",
     "--compose-file",
@@ -128,14 +126,18 @@ def deploy_options(command: Callable[..., Any]) -> Callable[..., Any]:
 @deployment_options
 @with_control
 async def deploy_command(
-    control: Control, name: str, files: tuple[tuple[str, ...], ...], **flags: Any
+    control: Control,
+    name: str,
+    files: tuple[tuple[str, ...], ...],
+    env_paths: tuple[str, ...],
+    **flags: Any,
 ) -> int:
     """Create or update a stack and wait for it to converge
 
     The leader runs the deployment, so it continues if this command is interrupted. If another
     deployment of the stack is running, this one waits for it.
     """
-    return await deploy(control, name, files=flatten(files), **flags)
+    return await deploy(control, name, sources=_sources(files, env_paths), **flags)
 
 
 @attempts.reported
@@ -143,8 +145,8 @@ async def deploy(
     control: Control,
     name: str,
     *,
-    files: list[str],
-    env_paths: tuple[str, ...],
+    sources: Sources,
+    choices: FileChoices | None = None,
     prune: bool,
     empty_data: bool,
     with_registry_auth: bool,
@@ -162,43 +164,40 @@ async def deploy(
         prune=prune,
         empty_data=empty_data,
         rollback_on_failure=rollback_on_failure,
+        file_choices=choices,
     )
-    variables = await asyncio.to_thread(file_variables.read, env_paths)
+    variables = await asyncio.to_thread(sources.variables)
     _warn(*variables.warnings)
-    if path := await asyncio.to_thread(detection.find_file, control.settings, files):
+    if path := await asyncio.to_thread(detection.find_file, control.settings, sources.paths):
         from swarmd.ctl.supervisord.deploy import deploy_file  # noqa: PLC0415 - slow to import
 
         return await deploy_file(control, path, variables.values, request, options, dry_run=dry_run)
-    context = await asyncio.to_thread(_load_context, files, variables.values)
     members = await wait_for_reports(lambda: list_all(control, "node"))
     networks = await list_all(control, "network")
-    context = with_cluster_networks(context, members, networks)
+    context = with_cluster_networks(sources.context(), members, networks)
+    context = replace(context, is_only_node=len(members) == 1 and not control.settings.hosts)
     if not context.attaches_host_processes:
         current = await list_stack_objects(control, "service", name)
         specs = {key.removeprefix(f"{name}_"): service.spec for key, service in current.items()}
         context = replace(context, deployed=specs)
-    desired = await asyncio.to_thread(_read_stack, name, files, context)
+    desired = await asyncio.to_thread(_read_stack, name, sources, context)
     _warn(*desired.notices, *excluded_node_warnings(desired, members, networks))
+    if options.is_daily:
+        await new_programs.check(control, desired, members, waits=not (dry_run or options.detach))
     credentials = await _find_credentials(desired) if with_registry_auth else {}
     settings = DeploySettings(prune, credentials, resolve_image, empty_data=empty_data)
     settings = await limited.check(control, desired, settings)
     _warn(*await file_variables.change_warnings(control, desired, variables))
-    request.directory = source_directory(files)
+    request.directory = sources.real_directory
     if dry_run:
         return await rollout.preview(control, desired, settings, members)
     return await rollout.run(control, desired, settings, request, options=options, members=members)
 
 
-def source_directory(files: Sequence[str]) -> str:
-    """Return the real directory of the first file, which identifies a project."""
-    directory = os.path.realpath(Path(files[0]).parent)
-    return os.fsencode(directory).decode(errors="backslashreplace")
-
-
-def declared_name(files: list[str], env_paths: Sequence[str]) -> str:
-    """Return the top-level `name` of the files, or ""."""
-    context = _load_context(files, file_variables.read(env_paths).values)
-    return str(_read_project(files, context).value.get("name", ""))
+def _sources(files: tuple[tuple[str, ...], ...], env_paths: tuple[str, ...]) -> Sources:
+    if not (paths := flatten(files)):
+        raise click.BadParameter("the file name is empty", param_hint="--compose-file")
+    return Sources(tuple(paths), env_paths)
 
 
 async def _find_credentials(desired: Stack) -> dict[str, str]:
@@ -211,8 +210,8 @@ async def _find_credentials(desired: Stack) -> dict[str, str]:
     return credentials
 
 
-def _read_stack(name: str, files: list[str], context: LoadContext) -> Stack:
-    project = _read_project(files, context)
+def _read_stack(name: str, sources: Sources, context: LoadContext) -> Stack:
+    project = load_documents(sources.documents(), context)
     desired = build_stack(name, project, context)
     check_host_services(desired, project, context)
     if (declared := project.value.get("name", name)) != name:
@@ -221,36 +220,9 @@ def _read_stack(name: str, files: list[str], context: LoadContext) -> Stack:
     return desired
 
 
-def _load_context(files: list[str], variables: dict[str, str]) -> LoadContext:
-    """Create a context based in the first file's directory, or the current one for stdin."""
-    if not files:
-        raise click.BadParameter("the file name is empty", param_hint="--compose-file")
-    directory = Path.cwd() if files[0] == _STDIN else Path(files[0]).absolute().parent
-    return LoadContext(directory, variables | dict(os.environ), read_file)
-
-
 def _warn(*notices: str) -> None:
     for notice in notices:
         click.echo(f"warning: {printable(notice)}", err=True)
-
-
-def _read_project(files: list[str], context: LoadContext, *, interpolate: bool = True) -> Project:
-    contents = []
-    for file in files:
-        try:
-            data = _read_stdin() if file == _STDIN else read_file(Path(file))
-        except OSError as error:
-            raise SwarmError(f"cannot read {file}: {error.strerror}") from error
-        if detection.has_sections(data):
-            raise InvalidArgumentError(
-                f"{file} is not a Compose file: deploy a supervisord.conf alone and by its path"
-            )
-        contents.append(("standard input" if file == _STDIN else file, data))
-    return load(contents, context, interpolate=interpolate)
-
-
-def _read_stdin() -> bytes:
-    return sys.stdin.buffer.read(MAX_FILE_BYTES + 1)
 
 
 @click.command(
@@ -265,14 +237,13 @@ def config(
     files: tuple[tuple[str, ...], ...], *, env_paths: tuple[str, ...], skip_interpolation: bool
 ) -> None:
     """Print the merged Compose files with variables substituted"""
-    names = flatten(files)
+    sources = _sources(files, env_paths)
     try:
-        variables = file_variables.read(env_paths)
-        context = _load_context(names, variables.values)
-        project = _read_project(names, context, interpolate=not skip_interpolation)
+        context = sources.context()
+        project = load_documents(sources.documents(), context, interpolate=not skip_interpolation)
     except SwarmError as error:
         raise click.ClickException(str(error)) from error
-    _warn(*variables.warnings, *project.notices)
+    _warn(*sources.variables().warnings, *project.notices)
     value = {key: item for key, item in project.value.items() if key != "name"}  # as in Docker
     if context.directory != Path.cwd() and not skip_interpolation:
         value = with_absolute_paths(value, context)

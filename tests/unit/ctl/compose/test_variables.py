@@ -81,3 +81,19 @@ def test_default_applies_only_to_unset_or_empty_variable(name: str, value: str, 
 def test_values_are_interpolated_but_keys_are_not():
     result = interpolate({"$A": ["$A", {"b": "$A"}, 1, None]}, ENVIRONMENT)
     assert {"$A": ["x", {"b": "x"}, 1, None]} == result
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("${NONE:-$A}", "x"),
+        ("${NONE:-https://$A/$_b1}", "https://x/y"),
+        ("${A:+--to=$_b1}", "--to=y"),
+        ("${NONE:-${EMPTY:-$A}}", "x"),
+        ("${NONE:-a$$b}", "a$b"),
+        ("${NONE:-$2y$10$bcrypt}", "$2y$10$bcrypt"),
+        ("${NONE:-^a$}", "^a$"),
+    ],
+)
+def test_deploy_expands_defaults_as_compose_does(text: str, expected: str):
+    assert expected == substitute(text, ENVIRONMENT, as_compose=True)

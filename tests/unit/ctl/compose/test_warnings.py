@@ -47,7 +47,7 @@ def test_unset_variable_is_reported_once_with_line():
 
 def test_dotenv_file_with_missing_variable_is_mentioned():
     files = {".env": b"TAG=7\nHOST=a\n"}
-    hint = ".env defines TAG, but is not read for stacks: load it with `--env-file /srv/.env`"
+    hint = ".env defines TAG, but is not read for this stack: load it with `--env-file /srv/.env`"
     result = stack("services: {a: {image: host, command: 'a$TAG$NAME'}}", files=files, HOST="b")
     assert hint == result.notices[-1]
     for image in ("app:$TAG", "'app:${TAG:?which}'"):

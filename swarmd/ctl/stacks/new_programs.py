@@ -1,0 +1,64 @@
+"""What `deploy` checks and prints for the services that it adds to a stack."""
+
+from collections.abc import Sequence
+
+import click
+
+from swarmd import api
+from swarmd.api import nodes
+from swarmd.api.display import host_defaults
+from swarmd.api.lifecycle import stopping
+from swarmd.api.protos.programs_pb2 import GetTargetsRequest
+from swarmd.api.runtime import images
+from swarmd.api.scheduling.engines import EngineKind
+from swarmd.ctl.client.connection import Control
+from swarmd.ctl.client.resolve import list_named, list_stack_objects
+from swarmd.ctl.compose.stack import Stack
+from swarmd.ctl.output import words
+from swarmd.errors import FailedPreconditionError
+from swarmd.rpc.lists import if_supported
+
+
+async def check(
+    control: Control, stack: Stack, members: Sequence[api.Node], *, waits: bool
+) -> None:
+    """Raise FailedPreconditionError if the command would wait for a node with Docker Engine."""
+    existing = await list_stack_objects(control, "service", stack.name)
+    containers = [
+        name
+        for name, spec in stack.services.items()
+        if not (name in existing or images.is_host(spec.task.container.image))
+        and not stopping.is_off(spec)
+    ]
+    if containers and not any(map(_may_run_containers, members)):
+        problem = (
+            f"no node has Docker Engine, which {words.listed(containers)} would need. Install"
+            " Docker and run `swarmd restart`, or use `image: host` for a program that is installed"
+            " on the server"
+        )
+        if waits:
+            raise FailedPreconditionError(problem)
+        click.echo(f"warning: {problem}", err=True)
+    if await list_named(control, "service", [stack.name]):
+        click.echo(
+            f"warning: a separate program is also named {stack.name}, and keeps running. If the"
+            f" stack replaces it, run `swarmd rm service/{stack.name}`",
+            err=True,
+        )
+
+
+def _may_run_containers(node: api.Node) -> bool:
+    """Return False if the node has reported that it runs only host processes."""
+    has_processes = nodes.has_engine(node, EngineKind.SUPERVISOR)
+    return nodes.has_engine(node, EngineKind.DOCKER) or not has_processes
+
+
+async def describe(control: Control, specs: Sequence[api.ServiceSpec]) -> dict[str, list[str]]:
+    """Return a line for each host process, whose defaults differ from those of `start`."""
+    processes = [spec for spec in specs if images.is_host(spec.task.container.image)]
+    if not processes:
+        return {}
+    node = await if_supported(control.programs.GetTargets(GetTargetsRequest()))
+    node_user = node.user if node and node.user else "the user of swarmd"
+    places = {spec.annotations.name: host_defaults.describe(spec, node_user) for spec in processes}
+    return {name: [f"runs as {user}, in {directory}"] for name, (user, directory) in places.items()}

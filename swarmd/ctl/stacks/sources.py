@@ -1,0 +1,69 @@
+"""The files that a stack is read from: its Compose files, and the `.env` files for those."""
+
+import os
+import sys
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from swarmd.ctl.compose import other_formats, yaml_reader
+from swarmd.ctl.compose.project import LoadContext, read_file
+from swarmd.ctl.compose.text import MAX_FILE_BYTES
+from swarmd.ctl.stacks import file_variables
+from swarmd.errors import SwarmError
+
+STDIN: Final = "-"
+
+
+@dataclass(frozen=True, slots=True)
+class Sources:
+    """The paths, and their contents. Copies share those, because a pipe can be read only once."""
+
+    paths: tuple[str, ...]
+    env_paths: tuple[str, ...] = ()
+    as_compose: bool = False
+    _documents: dict[str, yaml_reader.Document] = field(default_factory=dict)
+    _variables: dict[tuple[str, ...], file_variables.FileVariables] = field(default_factory=dict)
+
+    @property
+    def directory(self) -> Path:
+        """The base of relative paths: the first file's directory, or the current one for stdin."""
+        return absolute(self.paths[0]).parent
+
+    @property
+    def real_directory(self) -> str:
+        """The directory that identifies a project."""
+        return os.fsencode(os.path.realpath(self.directory)).decode(errors="backslashreplace")
+
+    def variables(self) -> file_variables.FileVariables:
+        """Return the variables of the `.env` files, or raise SwarmError."""
+        if self.env_paths not in self._variables:
+            self._variables[self.env_paths] = file_variables.read(self.env_paths)
+        return self._variables[self.env_paths]
+
+    def context(self) -> LoadContext:
+        environment = self.variables().values | dict(os.environ)
+        return LoadContext(self.directory, environment, read_file, as_compose=self.as_compose)
+
+    def documents(self) -> tuple[yaml_reader.Document, ...]:
+        """Return the parsed Compose files, or raise SwarmError."""
+        for path in self.paths:
+            if path not in self._documents:
+                self._documents[path] = _parse(path)
+        return tuple(self._documents[path] for path in self.paths)
+
+
+def absolute(path: str) -> Path:
+    """Return an absolute path, or raise SwarmError if the current directory has been deleted."""
+    try:
+        return Path(path).absolute()
+    except OSError as error:
+        raise SwarmError(f"cannot use the current directory: {error.strerror}") from error
+
+
+def _parse(path: str) -> yaml_reader.Document:
+    try:
+        data = sys.stdin.buffer.read(MAX_FILE_BYTES + 1) if path == STDIN else read_file(Path(path))
+    except OSError as error:
+        raise SwarmError(f"cannot read {path}: {error.strerror}") from error
+    return other_formats.read_compose("standard input" if path == STDIN else path, data)

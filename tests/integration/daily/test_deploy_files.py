@@ -1,0 +1,181 @@
+"""`deploy` skips no file in silence, and explains the step from a command to a file."""
+
+import getpass
+import re
+import shutil
+
+import psutil
+import pytest
+
+from tests.support.advice import follow
+from tests.support.cluster import RealNode
+from tests.support.shell import Shell
+
+COMPOSE = """
+services:
+  web:
+    image: host
+    network_mode: host
+    command: sleep 1d
+    deploy: {update_config: {monitor: 100ms}}
+    environment: {KEY: "${KEY:-changeme}", SAME: "${SAME:-1}", URL: "${URL:-$SITE/x}", BARE: }
+"""
+DOTENV = "KEY=hunter22\nSAME=1\nBARE=2\nUNUSED=3\n"
+OVERRIDE = "services: {web: {environment: {MODE: debug}}}"
+
+
+@pytest.fixture(scope="module")
+def node():
+    with RealNode("--engine-addr=supervisor://") as node:
+        node.environment["SITE"] = "example"
+        node.start()
+        yield node
+
+
+@pytest.fixture
+def shell(node, tmp_path):
+    (directory := tmp_path / "shop").mkdir()
+    (directory / "compose.yml").write_text(COMPOSE)
+    yield Shell(node, directory)
+    node.ctl("stack", "rm", "shop")
+
+
+def variable(node, name):
+    (pid,) = node.settled().values()
+    return psutil.Process(pid).environ().get(name)
+
+
+def ask(shell, line, typed="", **variables):
+    """Return the screen in one line."""
+    screen, status = shell.screen(line, typed, **variables)
+    assert status == 0, screen
+    return " ".join(screen.split())
+
+
+def test_script_and_older_stack_get_a_warning(node, shell):
+    (shell.directory / ".env").write_text(DOTENV)
+    (shell.directory / "compose.override.yml").write_text(OVERRIDE)
+    for output in (ask(shell, "deploy", CI="1"), shell.run("deploy"), ask(shell, "deploy")):
+        assert "it would change BARE, KEY. To use it, add --env-file .env" in output
+        assert "it would change service web. To use it, run `swarmd deploy compose.yml" in output
+        assert not re.search(r"hunter22|y/n", output)
+        assert (variable(node, "KEY"), variable(node, "MODE")) == ("changeme", None)
+    shell.run("deploy --env-file .env")
+    assert ".env is not read" in shell.run("deploy")
+    ask(shell, "deploy --env-file .env compose.yml compose.override.yml")
+    assert "warning" not in shell.run("deploy")
+    assert (variable(node, "KEY"), variable(node, "MODE")) == ("hunter22", "debug")
+
+
+def test_terminal_asks_before_it_drops_the_file_of_a_script(node, shell):
+    (shell.directory / ".env").write_text(DOTENV)
+    shell.run("deploy --env-file .env")
+    assert re.search("y/n.*Nothing changed", ask(shell, "deploy", "y"))
+    assert variable(node, "KEY") == "hunter22"
+
+
+def test_settings_of_compose_get_a_warning(shell):
+    (shell.directory / ".env").write_text("COMPOSE_FILE=prod.yml\nCOMPOSE_PROJECT_NAME=prod\n")
+    output = shell.run("deploy --dry-run")
+    assert re.findall(r"(\w+) is ignored", output) == ["COMPOSE_FILE", "COMPOSE_PROJECT_NAME"]
+
+
+def test_stack_remembers_each_answer(node, shell):
+    (shell.directory / ".env").write_text(DOTENV)
+    (shell.directory / "compose.override.yml").write_text(OVERRIDE)
+    assert "y/n" not in ask(shell, "deploy --dry-run")
+    assert ask(shell, "deploy", "n\ny").count("y/n") == 2
+    for output in (ask(shell, "deploy"), shell.run("deploy")):
+        assert "Nothing changed" in output
+        assert not re.search(r"warning|y/n", output)
+    assert (variable(node, "KEY"), variable(node, "MODE")) == ("hunter22", None)
+
+
+def test_missing_remembered_file_changes_nothing(node, shell):
+    (shell.directory / ".env").write_text(DOTENV)
+    (shell.directory / "compose.override.yml").write_text(OVERRIDE)
+    ask(shell, "deploy", "y\ny")
+    before = node.settled()
+    for name in ("compose.override.yml", ".env"):
+        (shell.directory / name).unlink()
+        assert f"deployed with {name}, which does not exist" in shell.run("deploy", 1)
+    assert node.settled() == before
+    ask(shell, "deploy --env-file /dev/null compose.yml")
+    assert "Nothing changed" in shell.run("deploy")
+    assert variable(node, "KEY") == "changeme"
+
+
+def test_name_from_the_file_finds_its_answer(node, shell):
+    text = "name: ${PROJECT:?}" + COMPOSE
+    (shell.directory / "compose.yml").write_text(text)
+    (shell.directory / ".env").write_text("PROJECT=blog\n")
+    assert "Deployed blog" in ask(shell, "deploy", "y")
+    assert "Nothing changed" in shell.run("deploy")
+    shell.run("rm blog")
+
+
+def test_file_without_an_effect_is_not_mentioned(node, shell):
+    (shell.directory / ".env").write_text("SAME=1\nUNUSED=3\nSITE=overridden\n")
+    assert ".env" not in ask(shell, "deploy")
+    assert variable(node, "URL") == "example/x"
+    (shell.directory / ".env").write_text(DOTENV)
+    result = node.ctl("stack", "deploy", "-c", str(shell.directory / "compose.yml"), "shop")
+    assert (result.returncode, variable(node, "URL")) == (0, "$SITE/x")
+
+
+def test_command_moves_to_a_file(node, shell):
+    (shell.directory / "compose.yml").write_text(
+        "x-app: &app {image: host, network_mode: host, deploy: {update_config: {monitor: 1s}}}\n"
+        "services:\n"
+        "  web: {<<: *app, working_dir: ., command: sleep 1d}\n"
+        "  bot: {<<: *app, command: python3 -c 'print(1); __import__(\"time\").sleep(999)'}"
+    )
+    shell.run("start shop -- sleep 2d")
+    output, user = shell.run("deploy"), getpass.getuser()
+    assert f"shop_web\n  runs as {user}, in {shell.directory}\n" in output
+    assert f"shop_bot\n  runs as {user}, in /\n" in output
+    assert "resolves to" not in output
+    assert f"as {user}, in /\n" in shell.run("status bot")
+    assert "PYTHONUNBUFFERED=1" in shell.run("logs bot")
+    assert shell.run("logs web") == ""
+    assert "stack/shop or service/shop" in shell.run("stop shop", 1)
+    shell.run("stop stack/shop")
+    shell.run("status service/shop")
+    shell.run("start shop -- sleep 3d")
+    follow(node, output, "swarmd rm")
+    shell.run("status shop", 3)
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "advice"),
+    [
+        ("compose.yml", "services: {web: {command: a}}", "add `image: host`"),
+        ("compose.yml", "services: {web: {build: .}}", "does not build images"),
+        ("compose.yml", "services: {db: {image: redis}}", "no node has Docker Engine"),
+        ("Procfile", "web: npm start", "is a Procfile: run each"),
+        ("ecosystem.config.js", "module.exports = {apps: []}", "is a PM2 file: run each"),
+        ("web.service", "[Service]\nExecStart=/bin/sleep 1d", "stack from-systemd web.service"),
+    ],
+)
+def test_other_file_gets_advice(shell, name, text, advice):
+    (shell.directory / "compose.yml").unlink()
+    (shell.directory / name).write_text(text)
+    assert advice in shell.run("deploy", 1)
+    assert advice in shell.run(f"deploy {name}", 1)
+
+
+def test_converted_unit_can_be_deployed(node, shell):
+    (unit := shell.directory / "web.service").write_text("[Service]\nExecStart=/bin/sleep 1d")
+    assert "sleep" in follow(node, shell.run(f"deploy {unit}", 1), "swarmctl stack from-systemd")
+
+
+def test_deleted_directory_is_an_error(shell):
+    with shell.popen("deploy") as client:
+        shutil.rmtree(shell.directory)
+        assert "cannot use the current directory" in client.communicate()[0]
+
+
+def test_first_deployment_names_the_command_that_starts_a_node():
+    with RealNode() as node:
+        node.environment["SWARMD_LISTEN_CONTROL_API"] = str(node.socket)
+        assert "no node yet: run `swarmd start`" in Shell(node, node.root).run("deploy", 1)
