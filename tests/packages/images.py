@@ -8,6 +8,7 @@ from tests.support.debian import bootstrap
 
 _TOOLS = "procps,man-db,bash-completion"
 _DEPENDENCIES = "python3 iproute2 nftables netbase"
+_PERSONAL = "python3-venv pipx libpam-systemd"
 _SERVERS = "etcd-server redis-server docker.io docker-cli dnsmasq-base ufw firewalld nginx pebble"
 _EXAMPLES = (
     "gunicorn python3-flask python3-rq postgresql alembic python3-psycopg2 restic"
@@ -22,7 +23,7 @@ _PACKAGES = {
     "bookworm": (_TOOLS, f"{_DEPENDENCIES} python3-venv"),
     "trixie": (
         f"{_TOOLS},systemd-sysv,systemd-resolved,dbus,sudo,curl,busybox-static",
-        f"{_DEPENDENCIES} python3-venv pipx {_SERVERS} {_EXAMPLES} {MIGRATED_PROGRAMS}",
+        f"{_DEPENDENCIES} {_PERSONAL} {_SERVERS} {_EXAMPLES} {MIGRATED_PROGRAMS}",
     ),
 }
 """The packages that each release has installed, and those that it can install."""

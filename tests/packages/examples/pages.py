@@ -84,12 +84,17 @@ class TestShop:
         assert fetch(cloud, f"{SITE}/orders -X POST") == {"order": 1}
 
     def test_guide_single_program(self, server):
-        start, remove = GUIDE["Keep a program running"]
-        assert "clock: running" in server.check(start)
+        start, change, remove = GUIDE["Keep a program running"]
+        in_directory = "mkdir -p /root/clock; cd /root/clock; {}".format
+        assert "clock: running" in server.check(in_directory(start))
+        assert "JST" in server.check(in_directory(change))
         assert server.check(remove) == "Removed clock"
+        (server.tree / "root/clock/compose.yml").write_text(GUIDE["Describe your programs"][0])
+        assert "runs as root, in /root/clock" in server.check(in_directory("swarmd deploy"))
+        assert "JST" in server.check("swarmd logs clock; swarmd rm clock")
 
     def test_guide_excerpts_match_the_example(self, server):
-        (minimal,) = GUIDE["Describe your programs"]
+        _, minimal = GUIDE["Describe your programs"]
         (job, _), (secret, variable, _) = GUIDE["Schedule a job"], GUIDE["Use secrets"]
         stack = yaml.safe_load((ROOT / "docs/examples/one-server/compose.yml").read_text())
         assert contains(stack, yaml.safe_load(minimal + secret))
