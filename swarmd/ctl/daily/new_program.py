@@ -163,7 +163,7 @@ class NewProgram:
             lines = [
                 ("Command", shlex.join(container["args"])),
                 ("Runs", f"as {container.get('user') or self._user}, {place}"),
-                ("Variables", _list_names(sorted(variables))),
+                ("Variables", words.listed(sorted(variables), _MAX_VARIABLES)),
             ]
         has_shell_path = variables.get("PATH", "") == literal(self._new_path())
         for title, text in lines:
@@ -182,11 +182,6 @@ def _stored_command(spec: Fields) -> list[str]:
 
 def _has_release(spec: Fields) -> bool:
     return "swarmd.artifact" in spec["annotations"].get("labels", {})
-
-
-def _list_names(names: list[str]) -> str:
-    more = len(names) - _MAX_VARIABLES
-    return f"{', '.join(names[:_MAX_VARIABLES])} and {more} more" if more > 0 else ", ".join(names)
 
 
 def read_variables(spec: Fields) -> dict[str, str | None]:

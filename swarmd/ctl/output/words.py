@@ -38,10 +38,10 @@ def counted(number: int, thing: str) -> str:
     return f"{number} {thing}{'s' * (number != 1)}"
 
 
-def listed(names: Sequence[str]) -> str:
+def listed(names: Sequence[str], limit: int = _MAX_NAMES) -> str:
     """Join the first few names."""
-    more = len(names) - _MAX_NAMES
-    return f"{', '.join(names[:_MAX_NAMES])} and {more} more" if more > 1 else ", ".join(names)
+    more = len(names) - limit
+    return f"{', '.join(names[:limit])} and {more} more" if more > 1 else ", ".join(names)
 
 
 def brief_error(error: str) -> str:

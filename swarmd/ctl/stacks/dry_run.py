@@ -93,10 +93,12 @@ async def describe_deployment(
 
 
 async def list_differences(
-    control: Control, stack: Stack, desired: Mapping[str, api.ServiceSpec]
+    control: Control,
+    stack: Stack,
+    desired: Mapping[str, api.ServiceSpec],
+    existing: Mapping[str, api.Service],
 ) -> dict[str, list[str]]:
     """Return the lines with the changed settings of each service that exists."""
-    existing = await list_stack_objects(control, "service", stack.name)
     network_names = {item.id: display_name(item) for item in await list_all(control, "network")}
     return {
         name: list(_diff(old.spec, manual_changes.keep(desired[name], old), network_names, stack))

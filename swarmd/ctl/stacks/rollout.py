@@ -44,9 +44,9 @@ async def run(
     async def add_specs(request: StartDeploymentRequest) -> None:
         attempts.remember(control.settings, desired.name, request.id)
         specs = await prepare(control, desired, settings, options.report)
-        options.differences.update(await list_differences(control, desired, specs))
+        existing = await list_stack_objects(control, "service", desired.name)
+        options.differences.update(await list_differences(control, desired, specs, existing))
         if options.is_daily:
-            existing = await list_stack_objects(control, "service", desired.name)
             added = [spec for name, spec in specs.items() if name not in existing]
             options.differences.update(await new_programs.describe(control, added))
         request.ClearField("specs")
