@@ -12,7 +12,7 @@ _MAX_CODE_POINT: Final = 0x10FFFF
 _SURROGATES: Final = range(0xD800, 0xE000)
 _PLAIN_ESCAPES: Final = dict(zip("ntrabfv\\'\"", "\n\t\r\a\b\f\v\\'\"", strict=True))
 _INT64_RANGE: Final = range(-(2**63), 2**63)
-_LEGACY_OCTAL: Final = re.compile(r"([+-]?)0([0-7]+)")
+_LEGACY_OCTAL: Final = re.compile(r"^([+-]?)0([0-7]+)$")
 _DECIMAL_INTEGER: Final = re.compile(r"[+-]?\d+")
 
 

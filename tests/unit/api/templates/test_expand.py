@@ -39,6 +39,7 @@ def render(template: str) -> str:
     ("template", "text"),
     [
         ("plain", "plain"),
+        ("{{8001}} {{12000}} {{101}} {{017}} {{-010}} {{0x101}}", "8001 12000 101 15 -8 257"),
         ("{{.Service.Name}}-{{.Task.Slot}}", "servicename-1"),
         ("{{.Service.ID}} {{.Task.Name}}", "serviceid taskname"),
         ("{{.Node.ID}} {{.Node.Hostname}}", "nodeid nodeHostname"),
