@@ -36,7 +36,7 @@ def locate(path: str, user: User | None, *, create: bool = True) -> Location:
         return Location(*trusted_paths.open_parent(path, create=create))
     except trusted_paths.UnsafePathError as error:
         fix = "specify the real path, or run the task as the directory's owner, without a sandbox"
-        refusal = OSError(error.errno, f"{error.strerror}; {fix}")
+        refusal = trusted_paths.UnsafePathError(error.errno, f"{error.strerror}; {fix}")
         if user is None:
             raise refusal from error
     parent, name = os.path.split(path)
@@ -47,11 +47,15 @@ def locate(path: str, user: User | None, *, create: bool = True) -> Location:
             directory, name = trusted_paths.open_parent(real_path, create=True)
     except OSError as error:
         reason = f"{error.strerror} (resolved as user {user.uid}); specify the real path"
-        raise OSError(error.errno, reason) from error
+        raise trusted_paths.UnsafePathError(error.errno, reason) from error
     if os.fstat(directory).st_uid != user.uid:
         os.close(directory)
         raise refusal
     return Location(directory, name, is_behind_user_link=True)
+
+
+def describe_fallback(path: str, error: OSError) -> str:
+    return f"only `swarmd logs` has its output, because {path} is unsafe: {error.strerror}"
 
 
 def open_file(directory: int, name: str, previous: os.stat_result | None = None) -> int:
@@ -94,6 +98,6 @@ def _open_file(directory: int, name: str) -> int:
 def check_file(info: os.stat_result) -> None:
     """Raise OSError if a log must not be written to this file."""
     if not stat.S_ISREG(info.st_mode):
-        raise OSError(errno.EINVAL, "it is not a regular file")
+        raise trusted_paths.UnsafePathError(errno.EINVAL, "it is not a regular file")
     if info.st_nlink > 1:
-        raise OSError(errno.EMLINK, "it has more than one hard link")
+        raise trusted_paths.UnsafePathError(errno.EMLINK, "it has more than one hard link")

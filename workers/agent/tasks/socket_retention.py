@@ -30,14 +30,21 @@ class SocketRetention:
         removed: set[HeldSocket] = set()
         for task, has_exited in tasks:
             for address in options.of_task(task).socket:
-                socket = HeldSocket(program.names(task)[0], str(address))
+                socket = _key(HeldSocket(program.names(task)[0], str(address)))
                 if not has_exited or task.desired_state <= api.TaskState.RUNNING:
                     needed.add(socket)
                 elif task.desired_state == api.TaskState.REMOVE:
                     removed.add(socket)
         self._close_at = {
-            socket: now if socket in removed else self._close_at.get(socket, now + LINGER_SECONDS)
+            socket: now
+            if _key(socket) in removed
+            else self._close_at.get(socket, now + LINGER_SECONDS)
             for socket in held
-            if socket not in needed
+            if _key(socket) not in needed
         }
         return [socket for socket, deadline in self._close_at.items() if deadline <= now]
+
+
+def _key(socket: HeldSocket) -> HeldSocket:
+    """Ignore the directory, because a socket below a release link is held by its real path."""
+    return socket._replace(address=socket.address.rpartition("/")[2])

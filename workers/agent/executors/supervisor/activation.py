@@ -1,16 +1,26 @@
 """Add a service's sockets to the settings of its program."""
 
+import contextlib
+import errno
 import os
 from dataclasses import replace
+from pathlib import Path
+from typing import NamedTuple
 
 from swarmd.api.networking.sockets import UnixAddress
 from swarmd.api.settings.options import ServiceOptions
-from swarmd.system import trusted_paths
+from swarmd.system import log_paths, trusted_paths
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import accessing
 from workers.agent.executors.supervisor import account
-from workers.agent.executors.supervisor.messages import ProgramSettings
+from workers.agent.executors.supervisor.messages import ProgramSettings, link_user
 from workers.agent.spawn.mount_plan import socket_rule
+
+
+class _Place(NamedTuple):
+    path: str
+    is_linked: bool
+    """Whether it is behind a user's link, such as a release's `current`."""
 
 
 def add_sockets(
@@ -19,12 +29,20 @@ def add_sockets(
     """Return the settings of a new task with its sockets, or raise RejectedError. Blocks."""
     if not options.socket:
         return settings
-    settings = replace(
-        settings, sockets=list(map(str, options.socket)), socket_stdin=options.socket_stdin
-    )
-    if not (paths := [item.path for item in options.socket if isinstance(item, UnixAddress)]):
+    paths = {
+        item.path: _resolve(item.path, settings)
+        for item in options.socket
+        if isinstance(item, UnixAddress)
+    }
+    # The plugin follows no user's link. Programs such as Puma expect any other path unchanged.
+    addresses = [str(item) for item in options.socket]
+    addresses = [
+        paths[key].path if key in paths and paths[key].is_linked else key for key in addresses
+    ]
+    settings = replace(settings, sockets=addresses, socket_stdin=options.socket_stdin)
+    if not paths:
         return settings
-    rules = [socket_rule(_resolve(path)) for path in paths]  # for health commands
+    rules = [socket_rule(place.path) for place in paths.values()]  # for health commands
     is_hidden = options.sandbox or options.private_tmp
     return replace(
         settings,
@@ -33,13 +51,33 @@ def add_sockets(
     )
 
 
-def _resolve(path: str) -> str:
+def _resolve(path: str, settings: ProgramSettings) -> _Place:
     """Walk the path here first, so that supervisord never waits for a hung file system."""
     try:
         with accessing(path):
-            return trusted_paths.resolve(path)
+            try:
+                return _Place(trusted_paths.resolve(path), is_linked=False)
+            except trusted_paths.UnsafePathError:
+                if settings.sandbox:  # it could direct the socket out of its sandbox
+                    raise
+            return _Place(_follow_release_link(path, settings), is_linked=True)
     except OSError as error:
         raise RejectedError(f"socket {path}: {error.strerror}; choose another path") from error
+
+
+def _follow_release_link(path: str, settings: ProgramSettings) -> str:
+    """Follow a user's link to a directory that this user or the task's user owns."""
+    with contextlib.suppress(OSError):
+        place = log_paths.locate(path, link_user(settings))
+        try:
+            return str(Path(f"/proc/self/fd/{place.directory}").readlink() / place.name)
+        finally:
+            os.close(place.directory)
+    owner = Path(path).parent.stat().st_uid
+    real_path = trusted_paths.resolve(path, owner=owner)
+    if Path(real_path).parent.stat().st_uid != owner:  # the link has just changed
+        raise trusted_paths.UnsafePathError(errno.EPERM, "it leads to another user's directory")
+    return real_path
 
 
 @accessing("the user database")

@@ -282,6 +282,7 @@ class SupervisorController:
 
     async def _raise_for_exit(self, status: ProgramStatus) -> None:
         """Raise unless the process finished successfully. An interrupted process never has."""
+        self._planner.warn("")
         if status.failure == RESTARTED:
             raise StoppedError(StopReason.RESTART)
         was_interrupted = status.state == "STOPPED"
@@ -303,6 +304,7 @@ class SupervisorController:
             return health.Result(passed=False, output=str(error))
 
     async def _stop(self, request_stop: Callable[[str], Coroutine[Any, Any, None]]) -> None:
+        self._planner.warn("")
         if self._files is not None:
             await self._files.stop()
         status = await self._link.status(self._task.id)

@@ -12,6 +12,7 @@ from swarmd.api.runtime import host_tasks, log_drivers
 from swarmd.errors import InvalidArgumentError
 from swarmd.system import log_paths
 from swarmd.system.file_access import User
+from swarmd.system.trusted_paths import UnsafePathError
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import HungPathError, TaskCalls, accessing
 from workers.agent.executors.supervisor import program
@@ -45,20 +46,27 @@ def _files(driver: api.Driver, task: api.Task, node: api.Node) -> list[LogTarget
     return targets
 
 
-async def check_files(settings: ProgramSettings, calls: TaskCalls) -> ProgramSettings:
-    """Return the settings with `log_links`, or raise RejectedError if a file cannot be written."""
-    user, targets = link_user(settings), settings.log_targets
+async def check_files(settings: ProgramSettings, calls: TaskCalls) -> tuple[ProgramSettings, str]:
+    """Return the settings with `log_links` and without unsafe files, and a warning about those.
+
+    Raise RejectedError if a file cannot be written for another reason.
+    """
+    user, warning = link_user(settings), ""
+    files = (target for target in settings.log_targets if target.protocol == log_drivers.FILE)
     with contextlib.suppress(HungPathError):  # A stalled disk must not stop the task.
-        for path in sorted(
-            {target.address for target in targets if target.protocol == log_drivers.FILE}
-        ):
-            if await calls.run(_check_writable, path, user, seconds=_CHECK_SECONDS):
-                settings = replace(settings, log_links=True)
-    return settings
+        for path in sorted({target.address for target in files}):
+            try:
+                if await calls.run(_check_writable, path, user, seconds=_CHECK_SECONDS):
+                    settings = replace(settings, log_links=True)
+            except UnsafePathError as error:
+                safe = [target for target in settings.log_targets if target.address != path]
+                settings = replace(settings, log_targets=safe)
+                warning = log_paths.describe_fallback(path, error)
+    return settings, warning
 
 
 def _check_writable(path: str, user: User | None) -> bool:
-    """Return whether the file is behind a user's link, or raise RejectedError."""
+    """Return whether the file is behind a user's link. Raise UnsafePathError or RejectedError."""
     is_behind_link = False
     try:
         directory, name, is_behind_link = log_paths.locate(path, user)
@@ -67,8 +75,11 @@ def _check_writable(path: str, user: User | None) -> bool:
         finally:
             os.close(directory)
     except OSError as error:
-        if error.errno not in _DISK_ERRORS:  # Nor must a failing one.
-            raise RejectedError(f"log_driver: cannot write to {path}: {error.strerror}") from error
+        if error.errno in _DISK_ERRORS:  # Nor must a failing one.
+            return is_behind_link
+        if isinstance(error, UnsafePathError):
+            raise
+        raise RejectedError(f"log_driver: cannot write to {path}: {error.strerror}") from error
     return is_behind_link
 
 

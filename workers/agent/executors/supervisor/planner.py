@@ -17,6 +17,7 @@ from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.runtime import confinement
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.state.state_dir import PRIVATE_DIR
@@ -53,6 +54,7 @@ from workers.agent.executors.supervisor.sandbox_host import SandboxHost
 from workers.agent.executors.supervisor.task_files import TaskFiles
 from workers.agent.executors.supervisor.task_network import TaskNetwork
 from workers.agent.spawn.mount_plan import host_path
+from workers.common.reconcile import report_problem
 
 _COMMAND_SECONDS: Final = 10.0  # A client is waiting.
 
@@ -128,7 +130,14 @@ class Planner:
     async def plan(self) -> Plan:
         """Plan a new program and create its directories, or raise RejectedError."""
         plan = await self._calls.run(self._prepare_files, await self._host())
-        return replace(plan, settings=await check_files(plan.settings, self._calls))
+        settings, warning = await check_files(plan.settings, self._calls)
+        self.warn(warning)
+        return replace(plan, settings=settings)
+
+    def warn(self, text: str) -> None:
+        """Show a warning about the task in the node's status, or clear it with ""."""
+        message = text and f"{self._task.service_annotations.name}: {text}"
+        report_problem(ProblemKind.TASKS, message, source=f"task {self._task.id}")
 
     def starting(self) -> AbstractAsyncContextManager[None]:
         """If the program is slow to start, report any of its paths that does not respond."""

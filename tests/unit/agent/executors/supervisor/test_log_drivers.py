@@ -50,16 +50,23 @@ requires_root = pytest.mark.skipif(os.geteuid() != 0, reason="changing owners re
 
 
 def resolve(name: str, options: dict[str, object]) -> list[LogTarget]:
+    return check(configure(name, options)).log_targets
+
+
+def configure(name: str, options: dict[str, object]) -> ProgramSettings:
     task = builders.task(slot=2)
     task.service_annotations.name = "web"
     task.spec.log_driver.name = name
     task.spec.log_driver.options.update({key: str(value) for key, value in options.items()})
-    return check(replace(SETTINGS, log_targets=log_targets.resolve(task, NODE))).log_targets
+    return replace(SETTINGS, log_targets=log_targets.resolve(task, NODE))
 
 
-def check(settings: ProgramSettings) -> ProgramSettings:
+def check(settings: ProgramSettings, *, unsafe: str = "") -> ProgramSettings:
+    """Return the checked settings. An unsafe file is left out, and the warning has the reason."""
     calls = TaskCalls(PathCalls(SystemClock()), builders.task(), print)
-    return asyncio.run(log_targets.check_files(settings, calls))
+    result, warning = asyncio.run(log_targets.check_files(settings, calls))
+    assert (unsafe in warning and not result.log_targets) if unsafe else not warning
+    return result
 
 
 class Plugin:
@@ -272,8 +279,7 @@ def test_link_under_another_users_control_is_refused(
     (other / "a").unlink()
     for changed in [logs] if owned == "directory" else logs.iterdir():
         os.lchown(changed, NOBODY, NOBODY)
-    with pytest.raises(RejectedError, match="symbolic link that another user controls"):
-        resolve("file", {"path": logs / path})
+    check(configure("file", {"path": logs / path}), unsafe="link that another user controls")
     plugin.open(target)(b"text\n")
     assert [] == list(other.iterdir())
 
@@ -316,8 +322,7 @@ def test_file_is_rotated_while_the_release_link_is_missing(plugin: Plugin, publi
 @pytest.mark.parametrize("other", [{"uid": 0}, {"uid": NOBODY}, {"sandbox": True}])
 def test_release_link_serves_no_other_task(plugin: Plugin, public: Path, linked, other):
     plugin.open(*linked.log_targets)(b"own")
-    with pytest.raises(RejectedError, match="another user controls; specify the real path"):
-        check(replace(linked, **other))
+    check(replace(linked, **other), unsafe="another user controls; specify the real path")
     plugin.open(*linked.log_targets, "task2", **other)(b"other")
     assert "own" == (public / "current/log/a").read_text()
 
@@ -326,8 +331,7 @@ def test_release_link_serves_no_other_task(plugin: Plugin, public: Path, linked,
 def test_release_link_is_resolved_with_the_users_groups(public: Path, linked):
     os.chown(public / "releases", 0, 77)
     (public / "releases").chmod(0o750)
-    with pytest.raises(RejectedError, match="Permission denied"):
-        check(linked)
+    check(linked, unsafe="Permission denied")
     assert check(replace(linked, groups=[77])).log_links
 
 
@@ -342,9 +346,9 @@ def test_hard_link_and_link_loop_are_refused(tmp_path: Path):
     (tmp_path / "a").touch()
     (tmp_path / "b").hardlink_to(tmp_path / "a")
     (tmp_path / "loop").symlink_to("loop")
-    for name, reason in (("b", "hard link"), ("loop", "Too many levels")):
-        with pytest.raises(RejectedError, match=reason):
-            resolve("file", {"path": tmp_path / name})
+    check(configure("file", {"path": tmp_path / "b"}), unsafe="hard link")
+    with pytest.raises(RejectedError, match="Too many levels"):
+        resolve("file", {"path": tmp_path / "loop"})
 
 
 def test_journald_gets_one_entry_per_line(plugin: Plugin, receiver: socket.socket):
