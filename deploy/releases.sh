@@ -173,13 +173,34 @@ next_step() {
 # unlink_from DIRECTORY: delete the links into /opt/swarmd below a directory.
 unlink_from() { [ ! -d "$1" ] || find "$1/" -maxdepth 3 -type l -lname '/opt/swarmd/*' -delete; }
 
+# unblock_supervisord: delete the drop-ins that remain in units of supervisord, as for a stack that no longer exists.
+unblock_supervisord() {
+  local file unit
+  for file in "$root"/{etc,run}/systemd/system/*.service.d/swarmd.conf; do
+    grep -qs 'swarmd rollback --to supervisord' "$file" || continue
+    unit=$(basename "${file%.d/*}")
+    if systemd_runs; then systemctl stop "$unit" || true; fi
+    rm -f -- "$file" "${needrestart%.conf}-$unit.conf"
+    rmdir -- "${file%/*}" 2>/dev/null || true
+    if systemd_runs; then systemctl daemon-reload; fi
+    say "$unit is no longer blocked. To run its programs:   systemctl enable --now $unit"
+  done
+}
+
+# prepare_downgrade VERSION: releases before 0.7.0 cannot let the unit of a supervisord control its stack.
+prepare_downgrade() {
+  case $1 in first | 0.[1-6].*) [ -n "$root" ] || "$opt/latest/bin/swarmd" unit downgrade ;; esac
+}
+
 # remove_releases: stop the node and its tasks, and delete everything except the state and modified configuration.
 remove_releases() {
+  if [ -z "$root" ] && [ -e "$opt/latest" ]; then "$opt/latest/bin/swarmd" unit leave || true; fi
   if systemd_runs; then systemctl stop swarmd.service || true; fi
   if [ -z "$root" ] && [ -d "$opt" ]; then
     say "stopping the node and its tasks" # a stopped node may still have running tasks
     "$released" stop --tasks || ! runs_from "$opt/" || die "failed to stop the node: nothing was removed"
   fi
+  unblock_supervisord
   if [ -e "$etc/supervisord.conf" ] && has_settings_of current; then
     rm -f -- "$etc/supervisord.conf" "$etc/supervisord.conf.new"
   fi

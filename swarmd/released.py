@@ -165,6 +165,7 @@ LOCATIONS = {
     "node.crew": "node.worker_group",
     "node.crew:Crew": "node.worker_group:WorkerGroup",
     "node.node:Means": "node.node:Dependencies",
+    "node.notify": "system.notify",
     "node.phases:MOVES": "node.phases:TRANSITIONS",
     "node.phases:after": "node.phases:next_phase",
     "node.plan:briefs": "node.plan:config_messages",

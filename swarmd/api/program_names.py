@@ -1,11 +1,12 @@
 """Resolve the names that the daily commands accept: stacks, services and replicas."""
 
 import difflib
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import labels
+from swarmd.api import labels, supervisor_programs
+from swarmd.api.lifecycle import stopping
 from swarmd.errors import InvalidArgumentError, UnknownNameError
 
 _MAX_NAME_CHARS: Final = 320  # a service's name and a hostname
@@ -30,7 +31,10 @@ class Names:
         self._full: dict[str, api.Service] = {}
         self._short: dict[str, list[api.Service]] = {}
         self._stacks: dict[str, list[api.Service]] = {}
+        self._programs: list[tuple[supervisor_programs.Identity, api.Service]] = []
         for service in sorted(members, key=name_of):
+            if identity := supervisor_programs.identify(service.spec.annotations):
+                self._programs.append((identity, service))
             name = name_of(service).lower()
             self._full[name] = service
             if stack := service.spec.annotations.labels.get(labels.STACK):
@@ -50,7 +54,8 @@ class Names:
         """Return the match, or raise UnknownNameError or InvalidArgumentError.
 
         Unless `exact` is set, `web` also matches the only service that is named STACK_web.
-        `stack/web` and `service/web` match only that kind.
+        `stack/web` and `service/web` match only that kind. The names of a supervisord.conf, such as
+        `workers:*`, match if nothing else does.
         """
         if not name.strip() or len(name) > _MAX_NAME_CHARS:
             problem = "too long" if name.strip() else "empty"
@@ -61,7 +66,12 @@ class Names:
         if kind == "service" and rest:
             return self._resolve_service(rest, exact=exact)
         if name not in self._stacks:
-            return self._resolve_service(name, exact=exact)
+            try:
+                return self._resolve_service(name, exact=exact)
+            except UnknownNameError:
+                if not (match := self._resolve_supervisor_name(name, exact=exact)):
+                    raise
+                return match
         if self.has_service(name):
             raise InvalidArgumentError(
                 f"{name} is both a stack and a service: name stack/{name} or service/{name}"
@@ -75,6 +85,25 @@ class Names:
             raise UnknownNameError(f"{name} lacks the number of a replica, as in {name}1")
         return Match(name_of(service) + dot + replica, [service], replica=replica)
 
+    def _resolve_supervisor_name(self, name: str, *, exact: bool) -> Match | None:
+        """Match `GROUP:*`, `GROUP:PROCESS`, or a group's, a program's or a process's own name."""
+        group, colon, process = name.partition(":")
+        members = [item for item in self._programs if item[0].group == group]
+        if members and process in ("", "*"):
+            found = [Match(name_of(service), [service]) for _, service in members]
+            if len({item.spec.annotations.labels.get(labels.STACK) for _, item in members}) == 1:
+                whole = Match(f"{group}:*", [service for _, service in members])
+                found = [whole] if found[1:] else found
+        else:
+            found = list(_match_processes(members if colon else self._programs, process or name))
+        choices = " or ".join(item.name for item in found[:_MAX_CANDIDATES])
+        if found and exact:
+            names = " ".join(name_of(item) for item in found[0].services[:_MAX_CANDIDATES])
+            raise InvalidArgumentError(f"this command needs the full name of {name}: {names}")
+        if found[1:]:
+            raise InvalidArgumentError(f"{name} is ambiguous: use {choices}")
+        return found[0] if found else None
+
     def _find_short(self, base: str, name: str, *, exact: bool) -> api.Service:
         found = self._short.get(base.lower(), [])
         choices = " or ".join(name_of(item) + name[len(base) :] for item in found[:_MAX_CANDIDATES])
@@ -87,6 +116,18 @@ class Names:
         similar = difflib.get_close_matches(base, [*self._full, *self._stacks, *self._short], n=1)
         hint = f"did you mean {similar[0]}?" if similar else "`swarmd status` lists the programs"
         raise UnknownNameError(f"no program is named {name}: {hint}")
+
+
+def _match_processes(
+    programs: Iterable[tuple[supervisor_programs.Identity, api.Service]], name: str
+) -> Iterator[Match]:
+    for identity, service in programs:
+        count = stopping.started(service.spec).replicated.replicas
+        slots = [slot for slot in range(1, count + 1) if identity.process_name(slot) == name]
+        if slots and count > 1:
+            yield Match(f"{name_of(service)}.{slots[0]}", [service], replica=str(slots[0]))
+        elif slots or identity.program == name:
+            yield Match(name_of(service), [service])
 
 
 def name_of(service: api.Service) -> str:

@@ -59,7 +59,7 @@ def _select(programs: Sequence[Program], names: Sequence[str]) -> tuple[Fields, 
     if not names:
         return {"programs": [program.fields for program in programs]}, []
     from swarmd import api  # noqa: PLC0415 - loads protobuf
-    from swarmd.api import labels  # noqa: PLC0415
+    from swarmd.api import labels, supervisor_programs  # noqa: PLC0415
     from swarmd.api.program_names import Names  # noqa: PLC0415
 
     by_id, members = {program.state.service_id: program for program in programs}, []
@@ -67,6 +67,8 @@ def _select(programs: Sequence[Program], names: Sequence[str]) -> tuple[Fields, 
         members.append(service := api.Service(id=service_id))
         service.spec.annotations.name = program.state.name
         service.spec.annotations.labels[labels.STACK] = program.stack
+        service.spec.annotations.labels[supervisor_programs.LABEL] = program.supervisor_names
+        service.spec.replicated.replicas = max(map(int, program.slots), default=0)
     known, rows, targets, unknown = Names(members), {}, [], []
     for name in names:
         try:

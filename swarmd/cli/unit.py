@@ -28,14 +28,16 @@ from swarmd.cli import lifecycle
 from swarmd.cli import supervisord as sv
 from swarmd.cli.last_options import flags, last_options, supervised_options
 from swarmd.cli.node_report import NodeReport
-from swarmd.cli.systemd import UnitConfig
+from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
+from swarmd.cli.systemd import UnitConfig, find_unit
 from swarmd.cli.time_limits import NO_TIMEOUT
-from swarmd.errors import ExitStatus, UnavailableError
+from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.launcher import python_command
-from swarmd.node.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
 from swarmd.state import supervisord_files, supervisords
+from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import StateDir
 from swarmd.system import cgroup_files
+from swarmd.system.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
 from swarmd.system.process import MAX_OPEN_FILES
 from swarmd.system.process_exits import has_exited
 
@@ -124,6 +126,40 @@ def stop(configuration: Path) -> None:
         config = UnitConfig.read(configuration)
         with _extending_timeout(sv.Supervisord(config.socket)):
             lifecycle.shut_down(config.state_dir, time.monotonic() + NO_TIMEOUT)
+
+
+@unit.command()
+@CONFIG_OPTION
+@STATE_DIR_OPTION
+def leave(state_dir: Path, **_: object) -> None:
+    """Before swarmd is removed: stop the node, and start each supervisord that it has replaced."""
+    from swarmd.ctl.supervisord import leaving  # noqa: PLC0415 - the unit's start must be quick
+
+    directory = StateDir(state_dir)
+    if not (stacks := leaving.find(directory)):
+        return
+    with lifecycle.report_errors():
+        if own := find_unit(directory):
+            own.control("stop")
+        lifecycle.shut_down(directory, time.monotonic() + NO_TIMEOUT)
+    for moved in stacks:
+        try:
+            click.echo(leaving.restore(moved, directory))
+        except (OSError, SwarmError) as error:
+            click.echo(f"warning: start supervisord for {moved.settings.file}: {error}", err=True)
+
+
+@unit.command()
+@CONFIG_OPTION
+@STATE_DIR_OPTION
+def downgrade(state_dir: Path, **_: object) -> None:
+    """Before a release below 0.7.0 is installed: block the units that control a stack."""
+    from swarmd.ctl.supervisord import unit as stack_unit  # noqa: PLC0415
+
+    with lifecycle.report_errors():
+        for record in StackUnit.read_all(StateDir(state_dir)):
+            if stack_unit.is_attached(record.name):
+                stack_unit.detach(record, StateDir(state_dir))
 
 
 @unit.command("exec", context_settings={"allow_interspersed_args": False})

@@ -118,6 +118,7 @@ class Program(Message):
     said: str = ""
     details: Details = Details()
     is_endpoint: bool = False
+    supervisor_names: str = ""
     slots: Sequence[int] = ()
 
 

@@ -11,8 +11,8 @@ from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, ExitStatus, SwarmError
 from swarmd.node.errors import NodeBrokenError
 from swarmd.node.node import Dependencies, Node
-from swarmd.node.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
 from swarmd.node.signals import Request, RequestQueue, listen_for_signals, watch_supervisord
+from swarmd.system.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
 from swarmd.system.process import configure_process
 
 log = logs.get_logger(__name__)

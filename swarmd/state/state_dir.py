@@ -51,6 +51,10 @@ class StateDir:
             volatile.notify_socket.unlink(missing_ok=True)
             volatile.tasks.rmdir()
             volatile.last_supervisord.unlink(missing_ok=True)
+            if volatile.gates.exists():
+                from swarmd.system.trees import remove_tree  # noqa: PLC0415 - rarely needed
+
+                remove_tree(volatile.gates)
             for path in (volatile.node_report.parent, volatile.tasks_db.parent, volatile.root):
                 path.rmdir()
 
@@ -75,6 +79,16 @@ class StateDir:
     def last_supervisord(self) -> Path:
         """In `volatile`: the supervisord that the agent used last."""
         return self.root / "last-supervisord-v1.json"
+
+    @property
+    def gates(self) -> Path:
+        """In `volatile`: the gates of the supervisord.conf stacks that have no unit."""
+        return self.root / "gates"
+
+    @property
+    def stack_units(self) -> Path:
+        """The records of the systemd units that control a supervisord.conf stack."""
+        return self.root / "stack-units"
 
     @property
     def unsaved_store(self) -> Path:

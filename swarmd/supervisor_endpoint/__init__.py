@@ -4,7 +4,9 @@ It is Supervisor's own event loop, HTTP server, XML-RPC interface and listener p
 programs are replaced, by views of the stack's replicas.
 
     main.py       starts the process
-    daemon.py     the loop, and `reread`, `add`, `remove` and `reload`
+    daemon.py     the loop, and `reread`, `add` and `remove`
+    lifecycle.py  the stop and the start, for signals, the unit, `shutdown` and `reload`
+    starts.py     applies the files for a start
     groups.py     the groups of the stack's services
     interface.py  the XML-RPC methods that differ from Supervisor's
     limits.py     the limits on requests and connections

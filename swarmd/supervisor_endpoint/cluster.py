@@ -10,7 +10,7 @@ import os
 import queue
 import threading
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from copy import deepcopy
 from functools import partial
@@ -38,6 +38,7 @@ T = TypeVar("T")
 Call = Callable[[Control], Awaitable[T]]
 _ALL_ACTIONS: Final[Any] = 7
 _CALL_SECONDS: Final = 30.0
+_CHANGE_SECONDS: Final = 300.0
 _PROBE_SECONDS: Final = 5.0
 _RETRY_SECONDS: Final = 0.5
 _NO_MANAGER: Final = "swarmd's manager is not available: see `swarmd status`"
@@ -53,6 +54,8 @@ class Cluster:
         """By service ID and task ID."""
         self.has_manager = False
         self.has_had_manager = False
+        self.is_stopping = False
+        """Whether the stack's gate is closed, so that no program starts."""
         self.is_upgraded = False
         """Whether the node has restarted with another version."""
         self.on_services: Callable[[], None] = lambda: None
@@ -60,6 +63,7 @@ class Cluster:
         self.wakeup, self._notifier = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         self._settings = settings
         self._callbacks = queue.SimpleQueue[Callable[[], object]]()
+        self._requests = queue.SimpleQueue[Callable[[], None]]()
         self._control: Control | None = None
         self._calls = asyncio.Lock()
         self._listing = asyncio.Lock()
@@ -84,18 +88,56 @@ class Cluster:
         while not self._callbacks.empty():
             self._callbacks.get()()
 
-    def submit(self, call: Call[Any], on_done: Callable[[str], object]) -> None:
-        """Make a change after all earlier ones. Report its error or "" once the state shows it."""
-        future = asyncio.run_coroutine_threadsafe(self._call(call, is_change=True), self._loop)
+    def submit(
+        self, call: Call[Any], on_done: Callable[[str], object], *, is_patient: bool
+    ) -> None:
+        """Make a change after all earlier ones. Report its error or "" once the state shows it.
+
+        A patient change waits for a manager.
+        """
+        change = self._change(call, _CHANGE_SECONDS, is_patient=is_patient)
+        future = asyncio.run_coroutine_threadsafe(change, self._loop)
         future.add_done_callback(lambda _: self._post(partial(on_done, _describe(future))))
 
-    def call(self, call: Call[T], *, is_change: bool = False) -> T:
-        """Wait for a short call, or raise SwarmError."""
-        coroutine = self._call(call, is_change=is_change)
+    def call(self, call: Call[T]) -> T:
+        """Wait for a short call that changes nothing, or raise SwarmError."""
+        return self._wait(self._read(call))
+
+    def change(self, call: Call[Any], *, is_large: bool = False) -> None:
+        """Wait until a change is stored and the state shows it, or raise SwarmError."""
+        self._wait(self._change(call, _CHANGE_SECONDS if is_large else _CALL_SECONDS))
+
+    def _wait(self, coroutine: Coroutine[Any, Any, T]) -> T:
         try:
             return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
         finally:
             self.receive()
+
+    def start_thread(self, target: Callable[[], None]) -> None:
+        """Run a function with the caller's rights. An error ends the process."""
+
+        def run() -> None:
+            result = Future[None]()
+            _complete(result, target)
+            self._post(result.result)
+
+        threading.Thread(target=run, daemon=True).start()
+
+    def in_loop(self, function: Callable[[], T]) -> T:
+        """From another thread, have Supervisor's loop run a function between two iterations."""
+        result = Future[T]()
+        self._requests.put(partial(_complete, result, function))
+        self.wake()
+        return result.result()
+
+    def resume(self) -> None:
+        self.is_stopping = False
+        self.on_tasks(list(self.services))
+
+    def serve_requests(self) -> None:
+        while not self._requests.empty():
+            self._requests.get()()
+            self.wake()  # the next iteration acts on the result
 
     def as_node(self, function: Callable[[], T]) -> T:
         """Run a blocking function with the node's rights, or raise TimeoutError."""
@@ -151,20 +193,34 @@ class Cluster:
         self._callbacks.put(callback)
         self.wake()
 
-    async def _call(self, call: Call[T], *, is_change: bool) -> T:
-        async with self._calls:
-            if (control := self._control) is None:
-                raise UnavailableError(_NO_MANAGER)
-            try:
-                async with time_limit(_CALL_SECONDS):
-                    result = await call(control)
-                    if is_change:
-                        await self._list(control)
-                    return result
-            except aio.AioRpcError as error:
-                raise from_rpc_error(error) from error
-            except (TimeoutError, aio.UsageError, asyncio.CancelledError) as error:
-                raise UnavailableError(_NO_MANAGER) from error  # closing a channel cancels calls
+    async def _read(self, call: Call[T]) -> T:
+        with _as_unavailable():
+            async with time_limit(_CALL_SECONDS), self._calls:
+                return await self._attempt(call)
+
+    async def _change(self, call: Call[Any], seconds: float, *, is_patient: bool = False) -> None:
+        """Repeat a change that has begun, so that a slow manager does not leave it half done."""
+        with _as_unavailable():
+            async with time_limit(seconds), self._calls:
+                if self._control is None and not is_patient:
+                    raise UnavailableError(_NO_MANAGER)
+                while True:
+                    with contextlib.suppress(UnavailableError):
+                        await self._attempt(call)
+                        return await self._attempt(self._list)
+                    await asyncio.sleep(_RETRY_SECONDS)
+
+    async def _attempt(self, call: Call[T]) -> T:
+        if (control := self._control) is None:
+            raise UnavailableError(_NO_MANAGER)
+        try:
+            return await call(control)
+        except aio.AioRpcError as error:
+            raise from_rpc_error(error) from error
+        except (aio.UsageError, asyncio.CancelledError) as error:  # closing a channel cancels calls
+            if (task := asyncio.current_task()) and task.cancelling():
+                raise
+            raise UnavailableError(_NO_MANAGER) from error
 
     async def _run(self) -> None:
         version = read_report(self.state_dir).get("version")
@@ -220,6 +276,21 @@ class Cluster:
             if not psutil.pid_exists(task.status.container.pid):  # the agent is stopped too
                 task.status.state = api.TaskState.FAILED
         return sorted(own, key=tasks.created)
+
+
+@contextlib.contextmanager
+def _as_unavailable() -> Iterator[None]:
+    try:
+        yield
+    except TimeoutError as error:
+        raise UnavailableError(_NO_MANAGER) from error
+
+
+def _complete(future: Future[T], function: Callable[[], T]) -> None:
+    try:
+        future.set_result(function())
+    except Exception as error:  # noqa: BLE001 - the thread that waits handles it
+        future.set_exception(error)
 
 
 def _describe(future: Future[Any]) -> str:

@@ -2,11 +2,13 @@
 
 # ruff: noqa: G004, G010 - the logger is Supervisor's
 
+import contextlib
 import json
+import math
 import time
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
 
@@ -16,14 +18,16 @@ from supervisor.states import SupervisorStates
 from supervisor.supervisord import Supervisor
 
 from swarmd import api
-from swarmd.api import defaults
+from swarmd.api import defaults, labels, supervisor_programs
 from swarmd.api.lifecycle import stopping
 from swarmd.ctl.compose.stack import Stack
-from swarmd.ctl.supervisord import log_files, operations, programs
+from swarmd.ctl.supervisord import log_files, operations, programs, unit_settings
 from swarmd.ctl.supervisord.checks import Checks
 from swarmd.ctl.supervisord.settings import EndpointSettings, find_user
 from swarmd.ctl.supervisord.source import Source
 from swarmd.errors import SwarmError
+from swarmd.state.stack_gates import Phase
+from swarmd.state.stack_units import StackUnit
 from swarmd.supervisor_endpoint import callers, limits
 from swarmd.supervisor_endpoint.cluster import Cluster
 from swarmd.supervisor_endpoint.groups import Group, Groups
@@ -51,24 +55,28 @@ class Daemon(Supervisor):  # type: ignore[misc]
         self,
         options: Any,
         settings: EndpointSettings,
-        variables: Mapping[str, str],
+        passwords: Mapping[str, str],
         cluster: Cluster,
     ) -> None:
+        """Start the listeners. `passwords` are the variables that only a secret stores."""
         super().__init__(options)
         self.cluster = cluster
         self.log_budget = limits.LogBudget()
+        self.enter_phase: Callable[[Phase], None] = lambda _: None
+        self.on_valid_files: Callable[[], None] = lambda: None
         self._settings = settings
-        self._variables = variables
+        self._passwords = passwords
         self._source: Source | None = None
         self._next_read = 0.0
         self._groups = Groups(self.process_groups, options, cluster)
         self._outdated: list[str] = []
         self._changes: list[Change] = []
-        self._reloading: set[str] = set()
+        self._last_stop: Change | None = None
+        self._awaits_programs = False
         self._poll = options.poller.poll
         options.poller.poll = self._wait
         options.poller.register_readable(cluster.wakeup)
-        self._start_listeners()
+        self.start_listeners()
         self._groups.update()
 
     def _wait(self, seconds: float) -> tuple[list[int], list[int]]:
@@ -80,24 +88,59 @@ class Daemon(Supervisor):  # type: ignore[misc]
         return [number for number in readable if number != self.cluster.wakeup], writable
 
     def tick(self, now: float | None = None) -> None:
-        super().tick(now)
+        self.cluster.serve_requests()
+        # A listener's calls fail during a stop, so no tick is sent then, or queued until then.
+        if self.options.mood != SupervisorStates.SHUTDOWN:
+            super().tick(now)
+            for pool in self._pools().values():
+                pool.transition()
         if self._source is None and time.monotonic() > self._next_read:
-            self._start_listeners()
+            self.start_listeners()
         try:
             if self.options.mood == SupervisorStates.RESTARTING:  # after SIGHUP
                 self.options.mood = SupervisorStates.RUNNING
-                self.reload()
+                self.request_phase(Phase.CHECKING)
             self._finish_removals()
-            if self._reloading and self.cluster.has_manager and self._continue_reload():
-                self.cluster.wake()
         except SwarmError as error:
             self.options.logger.critical(f"failed to change the groups: {error}")
         while self._changes:
-            change = self._changes.pop(0)
-            call = partial(change.operation, selection=change.selection)
-            self.cluster.submit(call, partial(setattr, change, "error"))
+            self._submit(self._changes.pop(0))
         if self.cluster.is_upgraded:  # the node restarts this process with the new version
-            self.options.mood = SupervisorStates.SHUTDOWN
+            self.exit()
+
+    def _submit(self, change: Change) -> None:
+        """Send a change. The start of a `restart` must not fail once its stop has been stored."""
+        last, is_stop = self._last_stop, change.operation is operations.stop
+        self._last_stop = change if is_stop else None
+        call = partial(change.operation, selection=change.selection)
+        is_patient = not is_stop and last is not None and not last.error
+        self.cluster.submit(call, partial(setattr, change, "error"), is_patient=is_patient)
+
+    def exit(self, *, awaits_programs: bool = False) -> None:
+        """End the loop. The listeners get the programs' last events if it `awaits_programs`."""
+        self.options.mood, self._awaits_programs = SupervisorStates.SHUTDOWN, awaits_programs
+
+    def ordered_stop_groups_phase_1(self) -> None:
+        if not self._awaits_programs:
+            super().ordered_stop_groups_phase_1()
+
+    def ordered_stop_groups_phase_2(self) -> None:
+        if not self._awaits_programs:
+            super().ordered_stop_groups_phase_2()
+
+    def shutdown_report(self) -> Any:
+        return self._awaits_programs or super().shutdown_report()
+
+    def request_phase(self, phase: Phase) -> None:
+        """Begin a stop or a reload, or raise SwarmError."""
+        try:
+            self.cluster.as_node(partial(self.enter_phase, phase))
+        except OSError as error:
+            raise SwarmError(f"cannot close the stack's gate: {error}") from error
+
+    def programs(self) -> list[Process]:
+        groups = (item for item in self.process_groups.values() if isinstance(item, Group))
+        return [process for group in groups for process in group.processes.values()]
 
     def request(self, operation: Callable[..., Any], process: Process) -> Change:
         """Add a process to the next start or stop."""
@@ -112,13 +155,12 @@ class Daemon(Supervisor):  # type: ignore[misc]
         try:
             if channel.caller is None:
                 channel.caller = {}  # a failure is not repeated for each program
-                groups = (item for item in self.process_groups.values() if isinstance(item, Group))
-                processes = (item for group in groups for item in group.processes.values())
-                tasks = [
-                    item.view.task for item in processes if item.is_alive and item.view.task.id
-                ]
+                alive = (item.view.task for item in self.programs() if item.is_alive)
+                tasks = [task for task in alive if task.id]
                 channel.caller = cluster.as_node(partial(callers.find, channel.socket, tasks))
-            for task_id, pids in channel.caller.items() if cluster.has_manager else ():
+            for task_id, pids in (
+                channel.caller.items() if cluster.has_manager or only is None else ()
+            ):
                 stop_time = sum(defaults.stop_grace(spec.task) for spec in self._deployed())
                 seconds = stop_time + _CALLER_SECONDS
                 is_own = only is None or only.view.task.id == task_id
@@ -133,10 +175,19 @@ class Daemon(Supervisor):  # type: ignore[misc]
             if isinstance(process, Process) and process.is_wanted:
                 selection[process.service.spec.annotations.name].append(process.member.slot)
         if selection:
-            self.cluster.call(partial(operations.stop, selection=selection), is_change=True)
+            self.cluster.change(partial(operations.stop, selection=selection))
 
-    def _start_listeners(self) -> None:
-        """Read the files for the first time. The programs are served even if that fails."""
+    def _pools(self) -> dict[str, Any]:
+        return {k: item for k, item in self.process_groups.items() if not isinstance(item, Group)}
+
+    def remove_listeners(self) -> bool:
+        """Stop the event listeners, and return whether all of them have exited."""
+        for group in (pools := self._pools()).values():
+            group.stop_all()
+        return all(map(self.remove_process_group, pools))
+
+    def start_listeners(self) -> None:
+        """Read the files for the listeners. The programs are served even if that fails."""
         self._next_read = time.monotonic() + _REREAD_SECONDS
         try:
             self._read()
@@ -147,7 +198,14 @@ class Daemon(Supervisor):  # type: ignore[misc]
                 self.add_process_group(config)
 
     def _read(self) -> Stack:
-        source, owner = Source(self._settings, self._variables), find_user(self._settings.owner)
+        settings = self._settings
+        record = self.cluster.as_node(
+            partial(StackUnit.read, self.cluster.state_dir, settings.stack)
+        )
+        settings = unit_settings.with_last_start(settings, record)
+        source = Source(settings, {**settings.variables, **self._passwords}, record)
+        log_files.set_umask(source.umask)
+        owner = find_user(settings.owner)
         stack, checks = source.convert(self._deployed()), Checks(self._settings)
         checks.check_rights(stack.services.values(), source.listeners)
         checks.conclude()
@@ -177,6 +235,8 @@ class Daemon(Supervisor):  # type: ignore[misc]
         specs = programs.by_group(
             self.cluster.call(partial(operations.preview, stack=self._read()))
         )
+        with contextlib.suppress(OSError):
+            self.cluster.as_node(self.on_valid_files)
         new = {
             config.name: config
             for config in self.options.process_group_configs
@@ -206,7 +266,7 @@ class Daemon(Supervisor):  # type: ignore[misc]
         log_files.create(stack.services.values())
         try:
             self._remove(config.name, kept=stack.services)
-            self.cluster.call(partial(operations.add, stack=stack), is_change=True)
+            self.cluster.change(partial(operations.add, stack=stack))
         finally:
             self._groups.hidden.pop(config.name, None)
             self._groups.update()
@@ -229,7 +289,7 @@ class Daemon(Supervisor):  # type: ignore[misc]
     def _remove(self, group: str, kept: Collection[str] = ()) -> None:
         members = self._groups.services(group)
         if services := [item for item in members if item.spec.annotations.name not in kept]:
-            self.cluster.call(partial(operations.remove, services=services), is_change=True)
+            self.cluster.change(partial(operations.remove, services=services))
             log_files.remove_automatic(service.spec for service in services)
 
     def _finish_removals(self) -> None:
@@ -238,37 +298,58 @@ class Daemon(Supervisor):  # type: ignore[misc]
                 self._remove(name)
                 del self._groups.hidden[name]
 
-    def reload(self, *, has_client: bool = False) -> None:
-        """Begin to replace every group with its current definition. An invalid file stops none."""
-        added, _, removed = self.reread()
+    def check_files(self) -> None:
+        """Raise SwarmError if a reload could not apply the files."""
+        stack = self._read()
+        if self.cluster.has_manager:
+            self.cluster.call(partial(operations.preview, stack=stack))
         if self._source and (refusal := self._describe_fixed(self._source)):
             raise SwarmError(refusal)
-        if has_client:
-            self.spare_caller()
-        self.stop_now(
-            item for group in self.process_groups.values() for item in group.processes.values()
-        )
-        for group in self.process_groups.values():
-            group.stop_all()
-        self._outdated = [name for name in self.process_groups if name not in removed]
-        self._reloading = {*added, *self.process_groups}
 
-    def _continue_reload(self) -> bool:
-        """Replace one group that has stopped, so that clients are served in between."""
-        configs = {config.name: config for config in self.options.process_group_configs}
-        for name in [*(self._reloading - configs.keys()), *configs]:
-            group = self.process_groups.get(name)
-            if name in self._reloading and (group is None or self.remove_process_group(name)):
-                self._reloading.remove(name)
-                if name in configs:
-                    self.add_process_group(configs[name])
-                return True
-        return False
+    def apply_files(self, *, keeps_names: bool) -> str:
+        """Store the files' programs, and return what only a deployment applies, or ""."""
+        stack, cluster = self._read(), self.cluster
+        specs = _comparable(cluster.call(partial(operations.preview, stack=stack)))
+        deployed = _comparable(self._deployed())
+        started = {spec.annotations.name for spec in self._deployed() if not stopping.is_off(spec)}
+        changed = {
+            name: spec
+            for name, spec in stack.services.items()
+            if specs[name] != deployed.get(name)
+            or (stopping.is_off(spec) and name in started and not keeps_names)
+        }
+        removed = [
+            service
+            for service in cluster.services.values()
+            if service.spec.annotations.name not in specs
+            and supervisor_programs.identify(service.spec.annotations)
+        ]
+        # As in an update, the changed groups get processes without a past.
+        self._groups.hidden = dict.fromkeys(programs.by_group(changed.values()), math.inf)
+        self._groups.update()
+        try:
+            if removed:
+                cluster.change(partial(operations.remove, services=removed), is_large=True)
+                log_files.remove_automatic(service.spec for service in removed)
+            if changed:
+                log_files.create(changed.values())
+                add = partial(operations.add, stack=replace(stack, services=changed))
+                cluster.change(add, is_large=True)
+        finally:
+            self._groups.hidden.clear()
+            self._groups.update()
+        assert self._source is not None
+        return self._describe_fixed(self._source)
+
+    def drop_dependencies(self) -> None:
+        if any(labels.DEPENDS_ON in spec.annotations.labels for spec in self._deployed()):
+            drop = partial(operations.drop_dependencies, stack=self._settings.stack)
+            self.cluster.change(drop, is_large=True)
 
 
 def _comparable(specs: Iterable[api.ServiceSpec]) -> dict[str, api.ServiceSpec]:
-    """Leave out what a stop, a start or another group's priority changes."""
+    """Leave out what a stop or a start changes, and the dependencies that 0.6.0 stored."""
     return {
-        spec.annotations.name: operations.with_dependencies(stopping.started(spec), ())
+        spec.annotations.name: operations.without_dependencies(stopping.started(spec))
         for spec in specs
     }

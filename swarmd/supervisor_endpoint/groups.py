@@ -10,7 +10,7 @@ from supervisor import events
 from supervisor.process import ProcessGroup
 
 from swarmd import api
-from swarmd.api import tasks
+from swarmd.api import supervisor_programs, tasks
 from swarmd.api.lifecycle import stopping
 from swarmd.api.replicas import slots
 from swarmd.api.replicas.state import Replica
@@ -51,7 +51,8 @@ class Groups:
         return [
             service
             for service in self._cluster.services.values()
-            if (identity := programs.identify(service.spec)) and identity.group == group
+            if (identity := supervisor_programs.identify(service.spec.annotations))
+            and identity.group == group
         ]
 
     def observe_starts(self) -> None:
@@ -71,7 +72,9 @@ class Groups:
         groups: dict[str, Group] = {}
         changed = []
         for service in services.values():
-            if (identity := programs.identify(service.spec)) and identity.group not in self.hidden:
+            if (
+                identity := supervisor_programs.identify(service.spec.annotations)
+            ) and identity.group not in self.hidden:
                 group = groups.setdefault(identity.group, Group(identity.group))
                 group.config.priority = identity.group_priority
                 group.services.append(service)
@@ -87,7 +90,7 @@ class Groups:
         self._observe(changed)
 
     def _configure(
-        self, processes: list[Process], service: api.Service, identity: programs.Identity
+        self, processes: list[Process], service: api.Service, identity: supervisor_programs.Identity
     ) -> None:
         members = list(programs.members(service.spec))
         while len(processes) > len(members):

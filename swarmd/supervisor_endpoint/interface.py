@@ -4,7 +4,6 @@
 
 import functools
 from collections.abc import Callable, Generator, Iterable, Iterator
-from functools import partial
 from typing import Any
 
 from supervisor.http import NOT_DONE_YET
@@ -14,9 +13,9 @@ from supervisor.states import RUNNING_STATES
 from supervisor.states import ProcessStates as Code
 from supervisor.xmlrpc import Faults, RPCError
 
-from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.ctl.supervisord import operations
 from swarmd.errors import SwarmError
+from swarmd.state.stack_gates import Phase
 from swarmd.supervisor_endpoint import limits
 from swarmd.supervisor_endpoint.daemon import Change
 from swarmd.supervisor_endpoint.process import Process
@@ -80,7 +79,8 @@ def _stopped(
     change: Change, process: Process, name: str, wait: bool
 ) -> Generator[None, None, bool]:
     yield from _stored(change, Faults.FAILED, name)
-    while wait and process.is_alive and not process.is_wanted:
+    # Without a manager, the node may not know of the stop yet.
+    while wait and process.is_alive and not (process.is_wanted and process.has_manager):
         yield
     return True
 
@@ -144,15 +144,16 @@ class Interface(Original):  # type: ignore[misc]
 
     @_override(Faults.CANT_REREAD)
     def restart(self) -> bool:
-        self.supervisord.reload(has_client=True)
+        self.supervisord.check_files()
+        self.supervisord.spare_caller()
+        self.supervisord.request_phase(Phase.RELOADING)
         return True
 
     @_override()
     def shutdown(self) -> bool:
         self.supervisord.spare_caller()
-        cluster = self.supervisord.cluster
-        stop = partial(operations.begin, action=Deployment.STOP, service_ids=list(cluster.services))
-        cluster.call(stop)
+        self.supervisord.request_phase(Phase.STOPPING)
+        self.supervisord.exit(awaits_programs=True)
         return True
 
 

@@ -1,5 +1,6 @@
 """Limit requests and connections, which Supervisor's HTTP server does not do."""
 
+import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, ClassVar, Final
@@ -8,6 +9,9 @@ from supervisor.http import deferring_http_channel
 from supervisor.medusa.asyncore_25 import socket_map
 from supervisor.xmlrpc import Faults, RPCError
 
+from swarmd.text import strip_colors
+
+_NOT_XML: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 MAX_HEADER_BYTES: Final = 16 << 10
 MAX_BODY_BYTES: Final = 1 << 20
 MAX_LOG_BYTES: Final = 64 << 20
@@ -84,6 +88,14 @@ class LogBudget:
             if self.remaining < 0:
                 reason = f"a request can read {MAX_LOG_BYTES >> 20} MiB of logs: set a length"
                 raise RPCError(Faults.BAD_ARGUMENTS, reason)
-            return read(path, offset, length)
+            return _as_text(read(path, offset, length))
 
         return limited
+
+
+def _as_text(result: Any) -> Any:
+    """Remove what XML cannot carry, such as color codes. `tailFile` returns a list."""
+    if isinstance(result, list):
+        return [_as_text(result[0]), *result[1:]]
+    text = result.decode(errors="replace") if isinstance(result, bytes) else result
+    return _NOT_XML.sub("", strip_colors(text))

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import signal
 from pathlib import Path
 from typing import Any
 
@@ -9,7 +10,8 @@ import click
 from supervisor import rpcinterface, web
 from supervisor.medusa.asyncore_25 import ExitNow
 
-from swarmd.ctl.supervisord import log_files
+from swarmd import __version__
+from swarmd.ctl.supervisord import log_files, unit_settings
 from swarmd.ctl.supervisord.settings import (
     PASSWORD_VARIABLE,
     SERVICE,
@@ -17,13 +19,17 @@ from swarmd.ctl.supervisord.settings import (
     find_user,
 )
 from swarmd.ctl.supervisord.source import Options
-from swarmd.node.notify import notify
-from swarmd.supervisor_endpoint import limits
+from swarmd.state.mirror import read_report
+from swarmd.state.stack_gates import Gate, Phase
+from swarmd.state.stack_units import StackUnit
+from swarmd.state.state_dir import StateDir
+from swarmd.supervisor_endpoint import lifecycle, limits
 from swarmd.supervisor_endpoint.cluster import Cluster
 from swarmd.supervisor_endpoint.daemon import Daemon
 from swarmd.supervisor_endpoint.interface import Interface
 from swarmd.system import trusted_paths
 from swarmd.system.endpoint_variables import ENDPOINT_VARIABLE
+from swarmd.system.notify import notify
 
 
 @click.command(hidden=True)
@@ -31,23 +37,37 @@ def main() -> None:
     """Serve Supervisor's API for a stack."""
     if ENDPOINT_VARIABLE not in os.environ:
         raise click.UsageError("The node runs this command: use `swarmd deploy supervisord.conf`.")
+    signal.pthread_sigmask(signal.SIG_BLOCK, lifecycle.STOP_SIGNALS)
     own, settings = dict(os.environ), EndpointSettings.decode(os.environ[ENDPOINT_VARIABLE])
     passwords = [own.get(PASSWORD_VARIABLE.format(n), "") for n in range(len(settings.servers))]
-    variables = settings.variables | {
-        name: passwords[index] for name, index in settings.password_variables.items()
-    }
+    hidden = {name: passwords[index] for name, index in settings.password_variables.items()}
+    cluster = Cluster(settings)
+    gate = Gate.find(cluster.state_dir, settings.stack)
+    if read_report(cluster.state_dir).get("version", __version__) != __version__:  # it has no gates
+        gate.advance(Phase.NEW, Phase.RUNNING)
+    if lifecycle.yields_to_supervisord(gate, settings):
+        raise click.ClickException(gate.note)
+    gate.register_endpoint()
+    record, warnings = _read_unit(gate, settings, cluster.state_dir)
     # The node finds the listeners of a killed endpoint by these variables.
     marks = {name: value for name, value in own.items() if name.startswith(("SWARMD_", "LANG"))}
-    options = _ListenerOptions(settings, marks | variables)
+    current = unit_settings.with_last_start(settings, record)
+    options = _ListenerOptions(settings, marks | current.variables | hidden)
     _configure(options, settings, passwords)
     _make_directories(settings)
-    cluster = Cluster(settings)
+    if current.predecessor:
+        log_files.set_umask(current.predecessor.umask)
+    os.setresuid(-1, -1, find_user(settings.owner).uid)  # this lets the owner signal the process
+    cluster.is_stopping = not gate.phase.is_open
     cluster.start()  # its thread keeps the node's rights
     try:
         with settings.as_owner():
-            os.chdir(settings.directory)
-            daemon = _open(options, settings, variables, cluster)
-        notify(own, READY="1")
+            os.chdir(current.directory)
+            daemon = _open(options, settings, hidden, cluster)
+        for warning in warnings:
+            options.logger.warn(warning)  # noqa: G010 - the logger is Supervisor's
+        stages = lifecycle.Lifecycle(daemon, settings, lambda: notify(own, READY="1"))
+        stages.begin()
         with settings.as_owner(), contextlib.suppress(ExitNow):
             daemon.runforever()
     except OSError as error:
@@ -55,7 +75,23 @@ def main() -> None:
     finally:
         with settings.as_owner():
             options.cleanup()
+    stages.finish()
     os._exit(0)  # gRPC's threads can delay the interpreter's shutdown
+
+
+def _read_unit(
+    gate: Gate, settings: EndpointSettings, state_dir: StateDir
+) -> tuple[StackUnit | None, list[str]]:
+    """Return the unit's record, and warnings. A start reads its settings and variables again."""
+    record = StackUnit.read(state_dir, settings.stack)
+    if not (record and gate.has_unit and gate.phase.is_start):
+        return record, []
+    warnings = unit_settings.refresh(record, gate.read_variables(), settings.password_variables)
+    try:
+        record.save(state_dir)
+    except OSError as error:
+        warnings.append(f"the programs keep the previous settings of {record.name}: {error}")
+    return record, warnings
 
 
 class _ListenerOptions(Options):
@@ -78,6 +114,7 @@ class _ListenerOptions(Options):
         if not (pid := os.fork()):
             # Supervisor copies this. The C library must not see it before the change of user.
             os.environ = self._environment  # type: ignore[assignment]  # noqa: B003
+            lifecycle.unblock_signals()
         return pid
 
 
@@ -111,13 +148,13 @@ def _make_directories(settings: EndpointSettings) -> None:
 
 
 def _open(
-    options: Any, settings: EndpointSettings, variables: dict[str, str], cluster: Cluster
+    options: Any, settings: EndpointSettings, passwords: dict[str, str], cluster: Cluster
 ) -> Daemon:
     try:
         options.make_logger()
     except OSError as error:  # the logger still writes to standard output
         options.logger.critical("cannot open the main log: %(error)s", error=error)
-    daemon = Daemon(options, settings, variables, cluster)
+    daemon = Daemon(options, settings, passwords, cluster)
     # Supervisor has no other way to replace these.
     web.SupervisorNamespaceRPCInterface = Interface
     rpcinterface.readFile = daemon.log_budget.limit(rpcinterface.readFile)

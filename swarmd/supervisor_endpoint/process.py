@@ -17,7 +17,7 @@ from supervisor.process import Subprocess
 from supervisor.states import ProcessStates as Code
 
 from swarmd import api
-from swarmd.api import tasks
+from swarmd.api import supervisor_programs, tasks
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.signals_pb2 import SignalReply, SignalRequest
 from swarmd.api.replicas import failures
@@ -56,13 +56,15 @@ class Process(Subprocess):  # type: ignore[misc]
         """Whether swarmd runs the replica or tries to, even if Supervisor would have given up."""
         self.is_alive = False
         """Whether it runs, or the node may still start it."""
+        self.waiting_tasks: list[api.Task] = []
+        """The tasks that are wanted and have not started."""
         self.starts = 0
         """How often it has become RUNNING."""
         self._cluster = cluster
         self._is_new = True
 
     def configure(
-        self, service: api.Service, identity: programs.Identity, member: programs.Member
+        self, service: api.Service, identity: supervisor_programs.Identity, member: programs.Member
     ) -> None:
         self.service, self.identity, self.member = service, identity, member
         startsecs = options.of_service(service.spec).min_uptime or 0
@@ -78,6 +80,10 @@ class Process(Subprocess):  # type: ignore[misc]
         )
 
     @property
+    def has_manager(self) -> bool:
+        return self._cluster.has_manager
+
+    @property
     def due_at(self) -> float | None:
         """The time at which it becomes RUNNING unless it exits."""
         if self.view.state in (Code.STARTING, Code.FATAL) and tasks.is_running(self.view.task):
@@ -89,10 +95,15 @@ class Process(Subprocess):  # type: ignore[misc]
         now, last = time.time(), self.view
         self.is_wanted = bool(replica and replica.slot.active)
         self.is_alive = any(task.node_id and not tasks.is_terminal(task) for task in history)
-        for task in history if last.state in (Code.STARTING, Code.RUNNING) else ():
+        active = replica.slot.active if replica else ()
+        self.waiting_tasks = [task for task in active if not tasks.is_running(task)]
+        is_held = self._cluster.is_stopping and not any(map(tasks.is_running, history))
+        for task in history if last.state in (Code.STARTING, Code.RUNNING) and not is_held else ():
             if task.id == last.task.id and tasks.is_terminal(task) and self.is_wanted:
                 self._show(states.of_exit(task, self._limits, last))  # it is already replaced
         view = states.of_replica(replica, history, self._limits, self.view, now)
+        if is_held:
+            view = View(Code.STOPPED, view.task)
         if self._is_new and now - states.changed_at(view.task) > _NEWS_SECONDS:
             self.state = view.state
         self._is_new = False
@@ -147,6 +158,8 @@ class Process(Subprocess):  # type: ignore[misc]
         for stream in programs.STREAMS:
             saved = last and str(self._cluster.state_dir.tasks / last.id / f"{stream}.log")
             path = self.member.logs.get(stream, saved) if stream in self.identity.streams else None
+            if path and saved and not os.path.exists(path) and os.path.realpath(path) != path:  # noqa: PTH110
+                path = saved  # it is behind a link that the node does not follow
             setattr(self.config, f"{stream}_logfile", path)
 
     def transition(self) -> None:
@@ -169,6 +182,11 @@ class Process(Subprocess):  # type: ignore[misc]
             self._cluster.call(lambda _: asyncio.to_thread(_send_input, self.pid, data))
         except (SwarmError, OSError) as error:
             raise OSError(errno.EPIPE, str(error)) from error
+
+    def reopenlogs(self) -> None:
+        """Create the files that were rotated, which the node does only at the next output."""
+        for path in set(self.member.logs.values()):
+            log_files.create_file(path, find_user(self.member.container.user).uid)
 
     def removelogs(self) -> None:
         user = find_user(self.member.container.user)

@@ -39,6 +39,10 @@ password={PASSWORD}
 files=conf.d/*.conf
 """
 SLEEP = "command=sleep 1000\n"
+SLOW = (
+    'command=sh -c \'trap "touch DIR/stopping; until [ -e DIR/go ]; do sleep 0.1; done; exit" TERM;'
+    " while sleep 0.1; do :; done'\nstopwaitsecs=3600"
+)
 _RECORDER = """\
 import sys
 from supervisor.childutils import listener

@@ -16,7 +16,7 @@ from tests.support.paths import ROOT
 SUITES = {
     "getting-started/installation.md": ["installation"],
     "getting-started/tutorial.md": ["tutorial"],
-    "migration/from-supervisord.md": ["programs", "supervisor_package"],
+    "migration/from-supervisord.md": ["programs", "supervisor_package", "supervisor_site"],
     "operations/backup.md": ["procedures", "upgrade"],
     "operations/maintenance.md": ["rolls/reboots", "upgrade"],
     "operations/upgrading.md": ["rolls/upgrades", "upgrade"],

@@ -13,6 +13,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api
+from swarmd.api import supervisor_programs
 from swarmd.api.lifecycle import reloads
 from swarmd.api.releases import artifacts
 from swarmd.api.runtime import exec_requests, replica_data
@@ -187,6 +188,7 @@ async def run_agent(
             {
                 replica_data.OPERATION: data_calls,
                 artifacts.MAKE_ROOM: runtime.make_room,
+                supervisor_programs.START_OPERATION: tasks.gates.start_stack,
                 "signal": partial(signal_tasks, tasks),
                 reloads.OPERATION: partial(reload_tasks, tasks),
                 exec_requests.OPERATION: ExecHandler(

@@ -218,6 +218,7 @@ class Runtime:
         await self._engines.configure(api.Node(id=self._node_id, description=host))
         if not self._db.was_lost:
             self._engines.restore([record.task for record in self._db.records])
+        await self.tasks.gates.prepare()
         tasks, networks, clock = self.tasks, self._networks, self._clock
         links = CurrentLinks(self._artifacts.dirs, tasks.managers, clock)
         self._reclaimer.sources = self._space_sources(links)

@@ -10,7 +10,7 @@ from dataclasses import asdict
 from typing import Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import conditions, json_form
+from swarmd.api import conditions, json_form, supervisor_programs
 from swarmd.api import tasks as task_helpers
 from swarmd.api.display import absences
 from swarmd.api.protos.states_pb2 import ServiceState
@@ -62,6 +62,8 @@ class _LocalStates:
                 if not summary.replicas:  # they were stopped, or have left this node
                     program.state.state = State.STOPPED
                 program.slots.extend(item.task.slot for item in summary.replicas)
+                own_labels = summary.service.spec.annotations.labels
+                program.supervisor_names = own_labels.get(supervisor_programs.LABEL, "")
                 entry = summary, _Row(program.state, json.dumps(json_form.encode(program)))
             self._known[service_id] = entry
         return [row for _, row in self._known.values()]

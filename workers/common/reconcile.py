@@ -47,6 +47,12 @@ def reporting_to(report: Report) -> Iterator[None]:
         _report.reset(token)
 
 
+def report_problem(kind: ProblemKind, message: str, *, source: str) -> None:
+    """Record a problem of the node at once, or clear it if the message is empty."""
+    if report := _report.get():
+        report(kind, message, source=source)
+
+
 class Failures:
     """The consecutive failures of one action, such as "renew the certificate".
 

@@ -105,7 +105,7 @@ class Servicers:
             control,
             PagesServicer(control),
             ReleasesApi(store, clock, rng),
-            DeploymentsApi(store, clock, rng),
+            DeploymentsApi(store, clock, rng, relay),
             WatchServicer(store),
             CAServer(store, signer, rng, self.status.why_single_manager),
             self.dispatcher,

@@ -9,7 +9,7 @@ from graphlib import CycleError, TopologicalSorter
 from typing import Final
 
 from swarmd import api
-from swarmd.api import conditions, services, tasks
+from swarmd.api import conditions, services, supervisor_programs, tasks
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import stopping
 from swarmd.api.settings import options
@@ -166,10 +166,19 @@ def in_order(graph: Mapping[str, Collection[str]]) -> list[str]:
 
 
 def dependents_first(by_name: Mapping[str, api.Service]) -> Iterator[list[api.Service]]:
-    """Yield batches of services in stop order, with dependents before their dependencies."""
+    """Yield batches of services in stop order, with dependents before their dependencies.
+
+    The programs of a supervisord.conf stop in the reverse order of their priorities.
+    """
     remaining = dict(sorted(by_name.items()))
+    graph = {name: read(service.spec) for name, service in remaining.items()}
+    ranked = ((supervisor_programs.rank_of(service), name) for name, service in remaining.items())
+    ranks = sorted((rank, name) for rank, name in ranked if rank)
     while remaining:
-        needed = {other for service in remaining.values() for other in read(service.spec)}
+        needed = {other for name in remaining for other in graph[name]}
+        ranks = [(rank, name) for rank, name in ranks if name in remaining]
+        highest = {rank.stack: rank for rank, _ in ranks}
+        needed.update(name for rank, name in ranks if rank != highest[rank.stack])
         batch = [name for name in remaining if name not in needed] or list(remaining)
         yield [remaining.pop(name) for name in batch]
 

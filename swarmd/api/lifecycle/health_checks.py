@@ -1,15 +1,17 @@
 """The built-in HTTP and TCP health checks of a service."""
 
+import contextlib
 from collections.abc import Iterable
 from itertools import filterfalse
 from typing import Final, NamedTuple
 
 from swarmd import api
+from swarmd.api import supervisor_programs, templates
 from swarmd.api.networking import domain_names, listening
 from swarmd.api.networking.sockets import Address, TcpAddress
 from swarmd.api.runtime import images
 from swarmd.api.settings import options
-from swarmd.api.settings.options import ServiceOptions
+from swarmd.api.settings.options import OPTIONS, ServiceOptions
 from swarmd.errors import InvalidArgumentError
 
 PACKET_MARK: Final = 0x5F000001
@@ -44,7 +46,12 @@ def request_of(task: api.Task) -> Request | None:
     values, container = options.of_task(task), task.spec.container
     if container.healthcheck.test or not has_built_in(values):
         return None
-    return _request(values, container, task.endpoint.ports)
+    request = _request(values, container, task.endpoint.ports)
+    if request and (template := container.labels.get(supervisor_programs.HEALTH_PORT)):
+        with contextlib.suppress(ValueError, templates.TemplateError):  # the check then fails
+            text = templates.expand(template, templates.context(task, api.Node()))
+            return request._replace(port=OPTIONS["health_tcp"].type.parse(text.strip()))
+    return request
 
 
 def check_spec(spec: api.ServiceSpec) -> None:
@@ -71,6 +78,8 @@ def _request(
     names = (domain_names.split(entry)[0] for entry, target in values.domains.items() if not target)
     host = values.health_host or next(filterfalse(domain_names.is_wildcard, names), "")
     request = Request(port, path, host, is_forwarded=bool(values.domains))
+    if supervisor_programs.HEALTH_PORT in container.labels:
+        return request
     tcp = [item for item in published if item.protocol == api.PortConfig.TCP]
     targets = {item.target_port for item in tcp}
     for address in values.socket if images.is_host(container.image) else ():

@@ -248,6 +248,7 @@ class Program(_message.Message):
     DETAILS_FIELD_NUMBER: _builtins.int
     IS_ENDPOINT_FIELD_NUMBER: _builtins.int
     SLOTS_FIELD_NUMBER: _builtins.int
+    SUPERVISOR_NAMES_FIELD_NUMBER: _builtins.int
     stack: _builtins.str
     up_since: _builtins.float
     """When the youngest running replica started."""
@@ -261,6 +262,8 @@ class Program(_message.Message):
     """The line of that failure's output that is most likely to explain it."""
     is_endpoint: _builtins.bool
     """Whether it is the Supervisor endpoint of a stack, and so not one of the user's programs."""
+    supervisor_names: _builtins.str
+    """Likewise: the label with its Supervisor names, if it is a program of a supervisord.conf."""
     @_builtins.property
     def state(self) -> _states_pb2.ServiceState: ...
     @_builtins.property
@@ -283,10 +286,11 @@ class Program(_message.Message):
         details: Global___Program.Details | None = ...,
         is_endpoint: _builtins.bool = ...,
         slots: _abc.Iterable[_builtins.int] | None = ...,
+        supervisor_names: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "state", b"state"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "has_crashed", b"has_crashed", "is_down", b"is_down", "is_endpoint", b"is_endpoint", "last_run_at", b"last_run_at", "next_run_at", b"next_run_at", "said", b"said", "slots", b"slots", "stack", b"stack", "state", b"state", "up_since", b"up_since"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "has_crashed", b"has_crashed", "is_down", b"is_down", "is_endpoint", b"is_endpoint", "last_run_at", b"last_run_at", "next_run_at", b"next_run_at", "said", b"said", "slots", b"slots", "stack", b"stack", "state", b"state", "supervisor_names", b"supervisor_names", "up_since", b"up_since"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

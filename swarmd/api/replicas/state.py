@@ -203,6 +203,11 @@ RULES: Final[tuple[Rule, ...]] = (
         lambda _: "",
     ),
     Rule(
+        "Its supervisord.conf stack was stopped as a whole",
+        lambda r: TaskCondition.STACK_STOPPED.holds(r.status),
+        State.STOPPED,
+    ),
+    Rule(
         "It belongs to a job, and has succeeded",
         lambda r: _has_succeeded(r) and tasks.belongs_to_job(r.task),
         State.COMPLETE,
@@ -232,6 +237,13 @@ RULES: Final[tuple[Rule, ...]] = (
         lambda r: r.impairment is Impairment.UNREACHABLE,
         State.UNREACHABLE,
         lambda r: r.status.err or "its node is down",
+    ),
+    Rule(
+        "Its supervisord.conf stack waits for its systemd unit, or supervisord runs that file",
+        lambda r: (
+            TaskCondition.AWAITS_UNIT.holds(r.status) or TaskCondition.STACK_REFUSED.holds(r.status)
+        ),
+        State.WAITING,
     ),
     Rule(
         "It has failed three times in five minutes or soon after three starts in a row, or the"

@@ -6,7 +6,7 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from swarmd.api import defaults, labels, nodes, services, tasks, times
-from swarmd.api.conditions import UpdateCondition
+from swarmd.api.conditions import TaskCondition, UpdateCondition
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers, restarts, stopping
 from swarmd.api.releases import canaries, revisions
@@ -233,6 +233,16 @@ RULES: Final[tuple[Rule, ...]] = (
         lambda s: stopping.is_off(s.service.spec) and not s.has_schedule,
         State.STOPPED,
         lambda _: "",
+    ),
+    Rule(
+        "Its supervisord.conf stack was stopped as a whole",
+        lambda s: (
+            any(TaskCondition.STACK_STOPPED.holds(item.status) for item in s.replicas)
+            and all(
+                item.state in (State.STOPPED, State.EXITED, State.FAILED) for item in s.replicas
+            )
+        ),
+        State.STOPPED,
     ),
     Rule(
         "Its run has kept two scheduled runs from starting, or two runs in a row were replaced",

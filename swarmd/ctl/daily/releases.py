@@ -1,5 +1,7 @@
 """The `rollback` and `rm` commands."""
 
+import asyncio
+
 import click
 
 from swarmd import api
@@ -18,7 +20,12 @@ from swarmd.ctl.output.render import echo_wrapped
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.stacks.removal import remove
 from swarmd.ctl.supervisord import detection
-from swarmd.errors import ExitStatus, FailedPreconditionError, InvalidArgumentError
+from swarmd.errors import (
+    ExitStatus,
+    FailedPreconditionError,
+    InvalidArgumentError,
+    UnknownNameError,
+)
 from swarmd.rpc import rollbacks
 
 
@@ -44,12 +51,19 @@ async def rollback(
 
     NAME is a stack or a service. Releases that have failed are skipped.
     """
-    match = _whole((await read_names(control)).resolve(name), "rolled back")
+    names = await read_names(control)
     if isinstance(revision, str):
         detection.require_local(control.settings)
-        from swarmd.ctl.supervisord.move import go_back  # noqa: PLC0415 - slow to import
+        from swarmd.ctl.supervisord.move import go_back, start_left_behind  # noqa: PLC0415 - slow
 
+        try:
+            match = _whole(names.resolve(name), "rolled back")
+        except UnknownNameError:
+            if await asyncio.to_thread(start_left_behind, name):
+                return 0
+            raise
         return await go_back(control, match.name)
+    match = _whole(names.resolve(name), "rolled back")
     if match.is_stack:
         options = Options(
             timeout_seconds=timeout_seconds, lock_timeout=timeout_seconds, is_daily=True
@@ -92,6 +106,9 @@ async def rm(control: Control, names: tuple[str, ...], timeout_seconds: float | 
 
 
 def _whole(match: Match, action: str) -> Match:
+    if match.services[1:] and not match.is_stack:
+        names = words.listed([name_of(service) for service in match.services])
+        raise InvalidArgumentError(f"{match.name} is a group: name its stack, or one of {names}")
     if match.replica:
         raise InvalidArgumentError(
             f"{match.name} is a replica, which cannot be {action} alone: name"

@@ -61,6 +61,9 @@ class Section:
         self._consumed.update(directives)
         return directives
 
+    def is_consumed(self, directive: Directive) -> bool:
+        return directive in self._consumed
+
     def take_list(self, *keys: str) -> list[Directive]:
         """Return the assignments after the last empty one, which resets the list."""
         directives: list[Directive] = []

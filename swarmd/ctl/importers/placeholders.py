@@ -35,6 +35,14 @@ def variable_names(text: str) -> list[str]:
     return sorted({_decode(match).rstrip(":?") for match in _VARIABLE.finditer(text)})
 
 
+def has_templates(text: str) -> bool:
+    return _TEMPLATE.search(text) is not None
+
+
+def without_templates(text: str, replacement: str) -> str:
+    return _TEMPLATE.sub(replacement, text)
+
+
 def render_templates(text: str) -> str:
     """Escape literal braces and insert the templates."""
     escaped = _LITERAL_BRACES.sub(lambda match: '{{"' + match[0] + '"}}', text)

@@ -5,8 +5,10 @@ import re
 import resource
 import shlex
 import signal
-from collections.abc import Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from itertools import pairwise
 from typing import Any, Final
 
 from supervisor.datatypes import RestartUnconditionally, RestartWhenExitUnexpected
@@ -16,7 +18,7 @@ from swarmd.api.networking import sockets
 from swarmd.api.settings.options import OPTIONS
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.short_syntax import split_command
-from swarmd.ctl.importers import supervisor_logging
+from swarmd.ctl.importers import supervisor_keys, supervisor_logging
 from swarmd.ctl.importers.directives import Notice
 from swarmd.ctl.importers.draft import (
     Draft,
@@ -64,7 +66,7 @@ def convert(config: Config, owner: Owner) -> Draft:
         draft.services.append(Service(name, definition, program.section.notices(PROGRAM_HINTS)))
     if not all(program.process.user for program in config.programs):
         draft.notices += owner.notices(config.files[0])
-    order_services(draft.services, config.programs)
+    _order_services(draft.services, config.programs)
     draft.notices += other_sections(config)
     return draft
 
@@ -94,7 +96,7 @@ def define(program: Program, config: Config, owner: Owner) -> dict[str, Any]:
     has_grace_period = program.section.peek("stopwaitsecs")
     autostart = program.take("autostart")
     replicas = program.count if autostart else 0
-    return {
+    definition = {
         "command": _command(program),
         "working_dir": _directory(program, config),
         "user": _user(program, owner),
@@ -126,6 +128,8 @@ def define(program: Program, config: Config, owner: Owner) -> dict[str, Any]:
             **restart_together(start_seconds),
         },
     }
+    supervisor_keys.apply(program, definition)
+    return definition
 
 
 def _may_leave_daemon(program: Program) -> bool:
@@ -259,32 +263,20 @@ def _restart_condition(program: Program) -> str:
     return condition
 
 
-def order_services(services: Sequence[Service], programs: Sequence[Program]) -> None:
-    """Set `depends_on` for the programs that start automatically."""
-    order = start_order(
-        {
-            service.name: program.priority
-            for service, program in zip(services, programs, strict=True)
-            if program.process.autostart and program.count
-        }
-    )
-    for service in services:
-        service.definition["depends_on"] = order.get(service.name)
-
-
-def start_order(priorities: Mapping[str, tuple[int, int]]) -> dict[str, list[str]]:
-    """Map each name to those with the next lower priority, beginning with the lowest."""
-    order: dict[str, list[str]] = {}
-    previous: list[str] = []
-    for priority in sorted(set(priorities.values())):
-        level = [name for name in priorities if priorities[name] == priority]
-        order |= dict.fromkeys(level, previous)
-        previous = level
-    return order
+def _order_services(services: Sequence[Service], programs: Sequence[Program]) -> None:
+    """Let each program that starts automatically depend on those with the next lower priority."""
+    levels = defaultdict(list)
+    for service, program in zip(services, programs, strict=True):
+        if program.process.autostart and program.count:
+            levels[program.priority].append(service)
+    for lower, higher in pairwise(sorted(levels)):
+        for service in levels[higher]:
+            service.definition["depends_on"] = [item.name for item in levels[lower]]
 
 
 def other_sections(config: Config, handled: tuple[str, ...] = ()) -> Iterator[Notice]:
     """Report everything outside the [program:x] sections that was not consumed."""
+    supervisor_keys.check_sections(config)
     daemon = config.sections["supervisord"]
     daemon.consume(*_DAEMON_OPTIONS.split())
     daemon.accept("strip_ansi", supervisor_logging.DISABLED)
@@ -292,6 +284,7 @@ def other_sections(config: Config, handled: tuple[str, ...] = ()) -> Iterator[No
     hints = {
         "directory umask": "supervisord ignores it with nodaemon=true",
         "childlogdir": "the node stores the output; use `swarmctl service logs`",
+        "strip_ansi": "log files keep their color codes; `tail` and `swarmd status` omit them",
         "files": "supervisord ignores [include] in an included file",
     }
     for name, section in config.sections.items():

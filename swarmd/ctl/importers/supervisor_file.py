@@ -27,6 +27,7 @@ from swarmd.ctl.importers.directives import Directive, Notice, Section
 from swarmd.ctl.importers.sources import ConversionError, Location, Source
 
 PROGRAM_SECTIONS: Final = ("program:", "fcgi-program:")
+KEY_PREFIX: Final = "swarmd"
 _DEFAULT_PRIORITY: Final = 999
 _EXPANSION: Final = re.compile(r"%%|%\((\w+)\)([-+ #0-9.]*)([a-zA-Z])", re.ASCII)
 _UNSET: Final = re.compile(r"for '(?:.*\.)?(\w+)' contains names \('ENV_(.+?)'\)", re.DOTALL)
@@ -295,6 +296,11 @@ def _program(
         defined = inherited if option == "user" else inherited.union(own)
         text = _defer(text, option, defined, first_number)
         setattr(process, option, expand(text, expansions, option))
+    process.own_keys = {}
+    for option in (key for key in parser.options(section) if key.startswith(KEY_PREFIX)):
+        parser.last_requested = section, option
+        text = _defer(parser.get(section, option), option, inherited.union(own), first_number)
+        process.own_keys[option] = expand(text, expansions, option)
     process.socket = ""
     if section.startswith("fcgi-"):
         process.socket = parser.saneget(section, "socket", "", expansions={"program_name": name})

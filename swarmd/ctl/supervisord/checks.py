@@ -16,6 +16,7 @@ from typing import Any, Final
 import psutil
 
 from swarmd import api
+from swarmd.api import supervisor_programs
 from swarmd.api.networking.sockets import Address, TcpAddress, UnixAddress
 from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.api.settings import options
@@ -24,6 +25,7 @@ from swarmd.ctl.supervisord.settings import EndpointSettings, find_user
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.system import log_paths
 from swarmd.system.file_access import as_user
+from swarmd.system.trusted_paths import UnsafePathError
 
 _FIRST_USER_PORT: Final = 1024
 
@@ -35,6 +37,7 @@ class Checks:
         self._settings = settings
         self._owner = find_user(settings.owner)
         self._problems: dict[str, None] = {}
+        self.warnings: list[str] = []
 
     @contextlib.contextmanager
     def about(self, subject: str) -> Iterator[None]:
@@ -104,7 +107,12 @@ class Checks:
             for path in self._logs(spec):
                 with self.about(f"{name}: cannot write to {path}"):
                     Path(path).parent.stat()  # `locate` would create it behind a user's link
-                    place = log_paths.locate(path, account if account.uid else None, create=False)
+                    is_plain = account.uid and not options.of_service(spec).sandbox
+                    try:
+                        place = log_paths.locate(path, account if is_plain else None, create=False)
+                    except UnsafePathError as error:
+                        self.warnings.append(f"{name}: {log_paths.describe_fallback(path, error)}")
+                        continue
                     try:
                         check_writable(f"/proc/self/fd/{place.directory}/{place.name}")
                     finally:
@@ -153,7 +161,7 @@ class Checks:
 
 
 def _name(spec: api.ServiceSpec) -> str:
-    identity = programs.identify(spec)
+    identity = supervisor_programs.identify(spec.annotations)
     return identity.program if identity else spec.annotations.name
 
 

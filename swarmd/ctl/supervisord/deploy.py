@@ -8,6 +8,7 @@ from typing import Final
 import click
 
 from swarmd import api
+from swarmd.api import supervisor_programs
 from swarmd.api.labels import STACK
 from swarmd.api.protos.deployments_pb2 import StartDeploymentRequest
 from swarmd.api.releases import deployments
@@ -19,11 +20,14 @@ from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.stacks import rollout
 from swarmd.ctl.stacks.dry_run import describe_deployment
-from swarmd.ctl.supervisord import detached, local_node, move, operations
-from swarmd.ctl.supervisord.plan import make_plan
+from swarmd.ctl.supervisord import detached, local_node, move, operations, unit
+from swarmd.ctl.supervisord.plan import Plan, make_plan
 from swarmd.ctl.supervisord.settings import EndpointSettings
 from swarmd.errors import FailedPreconditionError
 from swarmd.state.mirror import read_report
+from swarmd.state.stack_gates import Gate
+from swarmd.state.stack_units import StackUnit
+from swarmd.state.state_dir import StateDir
 
 _DEFAULT_NAME: Final = "supervisor"
 
@@ -77,16 +81,30 @@ async def deploy_file(
             lines = await describe_deployment(control, plan.stack, settings)  # the manager's checks
             if not dry_run:
                 return await detached.run(lock, control, move.take_over, plan, request, options)
-            click.echo(f"Would stop {'and disable ' * plan.old.is_enabled}{plan.old.title}")
+            click.echo(f"Would stop {plan.old.title}")
             click.echo("\n".join(line for line in lines if not line.startswith(" ")))
             click.echo("All checks passed, and nothing was changed")
             return 0
     if dry_run:
         return await rollout.preview(control, plan.stack, settings, members)
     await asyncio.to_thread(plan.create_logs)
+    await asyncio.to_thread(_prepare_gate, plan, state_dir, is_new=not existing)
     return await rollout.run(
         control, plan.stack, settings, request, options=options, members=members
     )
+
+
+def _prepare_gate(plan: Plan, state_dir: StateDir, *, is_new: bool) -> None:
+    stack = plan.settings.stack
+    if plan.record:
+        unit.attach(plan.record, state_dir)
+    elif record := StackUnit.read(state_dir, stack):  # its unit is gone, or runs supervisord again
+        unit.forget(record, state_dir)
+    gate = Gate.find(state_dir, stack)
+    if is_new:
+        gate.reset()
+    elif gate.phase.is_open:
+        gate.set_note("")
 
 
 def _check_nodes(members: Sequence[api.Node], own_id: str) -> None:
@@ -95,6 +113,8 @@ def _check_nodes(members: Sequence[api.Node], own_id: str) -> None:
         names = ", ".join(map(display_name, outdated))
         raise FailedPreconditionError(f"this needs swarmd 0.6.0 on every manager: upgrade {names}")
     for node in members:
+        if node.id == own_id and not kinds.reads(node, supervisor_programs.FEATURE):
+            raise FailedPreconditionError("this node runs an older swarmd: run `swarmd restart`")
         if node.id == own_id and node.spec.availability != api.NodeSpec.ACTIVE:
             raise FailedPreconditionError(
                 f"this node accepts no programs: run `swarmctl node activate {display_name(node)}`"

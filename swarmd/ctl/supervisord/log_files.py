@@ -89,14 +89,19 @@ def make_default_directory(settings: EndpointSettings) -> None:
         os.fchmod(directory, 0o700)
 
 
-def create(specs: Iterable[api.ServiceSpec]) -> None:
+def set_umask(umask: int) -> None:
+    """Make this process's new logs as private as supervisord's. Its other files stay protected."""
+    os.umask(umask | 0o022)
+
+
+def create(specs: Iterable[api.ServiceSpec], umask: int = 0) -> None:
     """Create missing logs with the owner and mode that supervisord would give them."""
     for path, user in _paths(specs).items():
-        create_file(path, find_user(user).uid)
+        create_file(path, find_user(user).uid, umask)
 
 
-def create_file(path: str, uid: int = 0) -> None:
-    mode = 0o600 if _AUTO_MARK in path else 0o644
+def create_file(path: str, uid: int = 0, umask: int = 0) -> None:
+    mode = 0o600 if _AUTO_MARK in path else 0o644 & ~umask
     with (
         contextlib.suppress(OSError),
         _locate(path, uid) as (directory, name),

@@ -16,6 +16,7 @@ from http.client import HTTPException
 from pathlib import Path
 from typing import Any, Final
 
+import psutil
 from grpc import aio
 from supervisor.states import RUNNING_STATES, ProcessStates
 from supervisor.xmlrpc import SupervisorTransport
@@ -32,17 +33,29 @@ from swarmd.ctl.rollout.following import follow
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.stacks import rollout
 from swarmd.ctl.stacks.removal import remove
-from swarmd.ctl.supervisord import checks, detached, local_node, operations, predecessor, programs
+from swarmd.ctl.supervisord import (
+    checks,
+    detached,
+    local_node,
+    operations,
+    predecessor,
+    programs,
+    unit,
+)
 from swarmd.ctl.supervisord.plan import Plan
 from swarmd.ctl.supervisord.predecessor import Predecessor
 from swarmd.ctl.supervisord.settings import SERVICE, EndpointSettings, server_url
 from swarmd.ctl.supervisord.source import Source
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.state.mirror import read_report
+from swarmd.state.stack_gates import Gate
+from swarmd.state.stack_units import StackUnit
+from swarmd.state.state_dir import StateDir
 from swarmd.system.units import show_unit, systemctl
 
 _DEPLOY_SECONDS: Final = 120.0  # in addition to the longest startsecs
 _START_SECONDS: Final = 20.0
+_SETTLE_SECONDS: Final = 3.0  # in which supervisord rejects its files
 _POLL_SECONDS: Final = 0.1
 
 
@@ -56,20 +69,54 @@ async def take_over(
     await asyncio.to_thread(plan.create_logs)
     try:
         options.report(f"Stopping {old.title} and its programs")
-        await asyncio.to_thread(old.stop, Path(settings.file), settings.stack)
+        await asyncio.to_thread(_stop_old, old, settings, plan.record)
         if not await _deploy(control, plan, exceptions, request, options):
-            await asyncio.to_thread(old.disable, settings.stack)
+            await asyncio.to_thread(_keep, old, settings, plan.record)
             status = 0
     finally:
         if status:
             await _remove(control, settings.stack)
-            await asyncio.to_thread(_start, old, settings)
+            await asyncio.to_thread(start_old, old, settings)
+            await asyncio.to_thread(_forget, settings)
             _say(f"The move failed, so {old.title} runs the programs again")
     if not status:
         await asyncio.to_thread(_arrange_boot, old)
         options.remark(f"To go back, run `swarmd rollback --to supervisord {settings.stack}`")
         options.remark(f"Replaced {old.title}: supervisorctl now controls swarmd's programs")
     return status
+
+
+def _stop_old(old: Predecessor, settings: EndpointSettings, record: StackUnit | None) -> None:
+    """Stop supervisord, and prepare the host for the stack. A boot would still undo this."""
+    state_dir = StateDir(Path(settings.state_dir))
+    if old.has_system_unit:
+        unit.block(old.unit, settings.stack, "/run")
+    old.stop(Path(settings.file))
+    if record:
+        unit.attach(record, state_dir, is_temporary=True)
+        unit.begin_start(record, state_dir)
+    else:
+        _forget(settings)
+        Gate.find(state_dir, settings.stack).reset()
+
+
+def _keep(old: Predecessor, settings: EndpointSettings, record: StackUnit | None) -> None:
+    """Make the move last through a boot."""
+    if record:
+        systemctl("start", "--", record.name)
+        unit.attach(record, StateDir(Path(settings.state_dir)))
+        if old.is_enabled:
+            systemctl("enable", "--", record.name)
+    elif old.unit:
+        if old.has_system_unit:
+            unit.block(old.unit, settings.stack)
+        old.disable()
+
+
+def _forget(settings: EndpointSettings) -> None:
+    state_dir = StateDir(Path(settings.state_dir))
+    if record := StackUnit.read(state_dir, settings.stack):
+        unit.forget(record, state_dir)
 
 
 def _say(text: str) -> None:
@@ -92,7 +139,7 @@ async def _deploy(
     request.rollback_on_failure = False
     status = await rollout.run(
         control,
-        replace(plan.stack, services=operations.in_order(early)),
+        replace(plan.stack, services=early),
         operations.DEPLOY_SETTINGS,
         request,
         options=replace(options, detach=False, timeout_seconds=seconds),
@@ -144,14 +191,33 @@ def _list_old_processes(plan: Plan) -> dict[tuple[str, str], dict[str, Any]]:
             infos: Any = proxy.supervisor.getAllProcessInfo()
             return {(info["group"], info["name"]): info for info in infos}
     if plan.settings.servers:
-        _say("warning: cannot list the old programs, so exactly those with autostart will run")
-    return {}
+        _say("warning: cannot list the old programs, so all those with autostart will run")
+    return _infer_old_processes(plan)
+
+
+def _infer_old_processes(plan: Plan) -> dict[tuple[str, str], dict[str, Any]]:
+    """Without an API, assume that a program has failed unless a process has outlasted its start."""
+    assert plan.old is not None
+    ages = {}
+    for child in psutil.Process(plan.old.pid).children():
+        with contextlib.suppress(psutil.Error):
+            names = map(child.environ().get, ("SUPERVISOR_GROUP_NAME", "SUPERVISOR_PROCESS_NAME"))
+            ages[tuple(names)] = time.time() - child.create_time()
+    return {
+        (group, item.name): {"spawnerr": "it is not running"}
+        for group, specs in programs.by_group(plan.stack.services.values()).items()
+        for spec in specs
+        for item in programs.members(spec)
+        if ages.get((group, item.name), -1) < (service_options.of_service(spec).min_uptime or 0)
+    }
 
 
 def _arrange_boot(old: Predecessor) -> None:
     if not old.unit:
         _say("warning: if a script or a crontab starts supervisord at boot, remove that entry")
     if not old.is_enabled:
+        if old.has_system_unit:
+            _say(f"warning: {old.unit} is disabled, so the programs do not start at boot")
         return
     try:
         if os.getuid() or show_unit("swarmd").get("ActiveState") != "active":
@@ -168,11 +234,13 @@ async def _remove(control: Control, stack: str) -> None:
     _say(f"warning: programs may run twice until you run `swarmd rm {stack}`")
 
 
-def _start(old: Predecessor, settings: EndpointSettings) -> None:
+def start_old(old: Predecessor, settings: EndpointSettings) -> None:
     """Start the old supervisord and wait for its servers, or raise SwarmError."""
     path, deadline = Path(settings.file), time.monotonic() + _START_SECONDS
     addresses = list(map(checks.server_address, settings.servers))
     try:
+        if old.has_system_unit:
+            unit.give_back(old)
         if old.unit or not predecessor.find_process(path):
             old.start()
     except OSError as error:
@@ -202,6 +270,20 @@ async def go_back(control: Control, stack: str) -> int:
         return await detached.run(lock, control, _hand_back, settings, old, service_ids)
 
 
+def start_left_behind(stack: str) -> bool:
+    """Start the supervisord of a stack that has been removed. Return whether it has one."""
+    if not (name := unit.find_left_behind(stack)):
+        return False
+    old = Predecessor(0, (), unit=name, is_enabled=True)
+    unit.give_back(old)
+    old.start()
+    time.sleep(_SETTLE_SECONDS)
+    if show_unit("--", name).get("ActiveState") != "active":
+        raise SwarmError(f"{name} is unblocked, but did not start: see `journalctl -u {name}`")
+    echo_wrapped(f"{name} runs the programs again")
+    return True
+
+
 async def _hand_back(
     control: Control, settings: EndpointSettings, old: Predecessor, service_ids: list[str]
 ) -> int:
@@ -212,16 +294,19 @@ async def _hand_back(
     stop = await operations.begin(control, Deployment.STOP, service_ids=service_ids)
     if await follow(control, stop, Options(quiet=True)):
         raise SwarmError(f"the move back was interrupted: see `swarmd status {settings.stack}`")
+    record = unit.find_record(StateDir(Path(settings.state_dir)), settings.stack)
     try:
-        await asyncio.to_thread(_start, old, settings)
+        await asyncio.to_thread(start_old, old, settings)
     except SwarmError as error:
         _say(str(error))
         with contextlib.suppress(SwarmError, OSError):  # its package may have been removed
-            await asyncio.to_thread(old.stop, Path(settings.file), settings.stack)
-            await asyncio.to_thread(old.disable, settings.stack)
+            await asyncio.to_thread(_stop_old, old, settings, record)
         await operations.start(control, running)
+        with contextlib.suppress(SwarmError, OSError):
+            await asyncio.to_thread(_keep, old, settings, record)
         _say("The move back failed, so swarmd runs the programs again")
         return 1
     await _remove(control, settings.stack)
+    await asyncio.to_thread(_forget, settings)
     echo_wrapped(f"Removed {settings.stack}: {old.title} runs the programs again")
     return 0

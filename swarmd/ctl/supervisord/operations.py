@@ -5,28 +5,28 @@ so a slow stop delays nothing else.
 """
 
 import asyncio
+import contextlib
 from collections.abc import Collection, Iterable, Mapping
 from random import SystemRandom
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import labels, tasks
-from swarmd.api.lifecycle import dependencies, stopping
+from swarmd.api import labels, supervisor_programs, tasks
+from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import (
     Deployment,
     GetDeploymentRequest,
     StartOperationRequest,
 )
 from swarmd.api.releases import deployments
-from swarmd.api.replicas import slots
-from swarmd.api.settings import options
+from swarmd.api.replicas import failures, slots
+from swarmd.api.settings import kinds
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.resolve import list_named, list_stack_objects, list_tasks
+from swarmd.ctl.client.objects import wrap_rpc_error
+from swarmd.ctl.client.resolve import list_all, list_named, list_stack_objects, list_tasks
 from swarmd.ctl.compose.stack import Stack
-from swarmd.ctl.importers.supervisor import start_order
 from swarmd.ctl.stacks import deploy
 from swarmd.ctl.stacks.dry_run import describe_deployment
-from swarmd.ctl.supervisord import programs
 from swarmd.errors import NotFoundError
 
 DEPLOY_SETTINGS: Final = deploy.DeploySettings(prune=False, credentials={}, resolve_image="never")
@@ -49,9 +49,16 @@ async def stop(control: Control, selection: Selection) -> None:
 
 
 async def start(control: Control, selection: Selection) -> None:
-    """Start replicas from the beginning, even if they are between two failed starts."""
-    stopped, current = await _find(control, selection)
-    await _apply(control, Deployment.STOP, list(filter(tasks.is_wanted, current)))
+    """Start replicas from the beginning, even if they are between two failed starts.
+
+    Repeating this leaves the replicas alone that it has already started.
+    """
+    members, current = await _find(control, selection)
+    stopped = [item for item in members if stopping.is_stopped(item.spec)]
+    versions = {item.id: item.spec_version for item in members}
+    await _apply(
+        control, Deployment.STOP, [task for task in current if _is_in_the_way(task, versions)]
+    )
     await _apply(control, Deployment.START, current)
     for service in stopped:
         numbers = selection[service.spec.annotations.name]
@@ -60,8 +67,18 @@ async def start(control: Control, selection: Selection) -> None:
         await _find(control, selection)
 
 
+def _is_in_the_way(task: api.Task, versions: Mapping[str, api.Version]) -> bool:
+    is_outdated = task.spec_version != versions[task.service_id] and not tasks.is_running(task)
+    return tasks.is_wanted(task) and (
+        is_outdated
+        or failures.is_restart(task)
+        or tasks.is_terminal(task)
+        or task.desired_state == api.TaskState.READY
+    )
+
+
 async def _find(control: Control, selection: Selection) -> tuple[list[api.Service], list[api.Task]]:
-    """Return the stopped services, and the current task of each other replica once it has one."""
+    """Return the services, and the current task of each replica once it has one."""
     while True:
         services = await list_named(control, "service", selection)
         if missing := selection.keys() - services.keys():
@@ -76,8 +93,7 @@ async def _find(control: Control, selection: Selection) -> tuple[list[api.Servic
             if number <= services[name].spec.replicated.replicas
         ]
         if newest.keys() >= set(wanted):
-            stopped = [item for item in services.values() if stopping.is_stopped(item.spec)]
-            return stopped, [newest[key] for key in wanted]
+            return list(services.values()), [newest[key] for key in wanted]
         await asyncio.sleep(_POLL_SECONDS)
 
 
@@ -109,58 +125,56 @@ async def preview(control: Control, stack: Stack) -> list[api.ServiceSpec]:
     return await resolve(control, stack)
 
 
+async def list_specs(control: Control, stack: str) -> dict[str, api.ServiceSpec]:
+    members = await list_stack_objects(control, "service", stack)
+    return {name: service.spec for name, service in members.items()}
+
+
 async def add(control: Control, stack: Stack, *, stopped: bool = False) -> None:
-    """Create or replace some services of a stack, each at its place in the start order.
+    """Create or replace some services of a stack.
 
     If they are `stopped`, later deployments treat that as an operator's stop.
     """
-    existing = await list_stack_objects(control, "service", stack.name)
+    existing = await list_named(control, "service", stack.services)
     added = {spec.annotations.name: spec for spec in await resolve(control, stack)}
-    for name, spec in in_order(
-        {name: item.spec for name, item in existing.items()} | added
-    ).items():
-        if name in added and stopped:
+    for name, spec in added.items():
+        if stopped:
             await control.api.CreateService(api.CreateServiceRequest(spec=stopping.stopped(spec)))
-        elif name in added:
+        else:
             replaced = [existing[name].id] if name in existing else []
             await begin(control, Deployment.START, spec=spec, service_ids=replaced)
-        elif spec != (service := existing[name]).spec:
-            await control.api.UpdateService(
-                api.UpdateServiceRequest(
-                    service_id=service.id, service_version=service.meta.version, spec=spec
-                )
-            )
     # Until their tasks exist, the processes would appear to be stopped.
     counts = {name: spec.replicated.replicas for name, spec in added.items()}
     await _find(control, {name: range(1, count + 1) for name, count in counts.items()})
 
 
-def in_order(specs: Mapping[str, api.ServiceSpec]) -> dict[str, api.ServiceSpec]:
-    """Return the specs with the dependencies that their priorities imply, dependencies first."""
-    order = start_order(
-        {
-            name: (identity.group_priority, identity.priority)
-            for name, spec in specs.items()
-            if (identity := programs.identify(spec))
-            and options.of_service(spec).run_at_boot
-            and stopping.started(spec).replicated.replicas
-        }
-    )
-    others = {name: spec for name, spec in specs.items() if name not in order}
-    return others | {name: with_dependencies(specs[name], order[name]) for name in order}
-
-
 async def remove(control: Control, services: Iterable[api.Service]) -> None:
     for service in services:
-        await control.api.RemoveService(api.RemoveServiceRequest(service_id=service.id))
+        with (
+            contextlib.suppress(NotFoundError),
+            wrap_rpc_error("remove", "service", service.spec.annotations.name),
+        ):
+            await control.api.RemoveService(api.RemoveServiceRequest(service_id=service.id))
 
 
-def with_dependencies(spec: api.ServiceSpec, names: Collection[str]) -> api.ServiceSpec:
-    """Return a copy of the spec that starts after exactly these services."""
+async def drop_dependencies(control: Control, stack: str) -> None:
+    """Remove the dependencies by which 0.6.0 kept the order, once no manager needs them."""
+    managers = [
+        node for node in await list_all(control, "node") if node.role == api.NodeRole.MANAGER
+    ]
+    if kinds.unaware(supervisor_programs.FEATURE, managers):
+        return
+    for service in (await list_stack_objects(control, "service", stack)).values():
+        if (spec := without_dependencies(service.spec)) != service.spec:
+            await control.api.UpdateService(
+                api.UpdateServiceRequest(
+                    service_id=service.id, service_version=service.meta.version, spec=spec
+                )
+            )
+
+
+def without_dependencies(spec: api.ServiceSpec) -> api.ServiceSpec:
     result = api.ServiceSpec()
     result.CopyFrom(spec)
     result.annotations.labels.pop(labels.DEPENDS_ON, None)
-    if names:
-        conditions = dict.fromkeys(names, dependencies.Condition.STARTED)
-        result.annotations.labels[labels.DEPENDS_ON] = dependencies.to_label(conditions)
     return result

@@ -19,29 +19,25 @@ from swarmd.ctl.importers import owners, supervisor, supervisor_file
 from swarmd.ctl.importers.directives import Section
 from swarmd.ctl.importers.draft import Service, restart_together, service_name
 from swarmd.ctl.importers.sources import ConversionError
-from swarmd.ctl.supervisord import checks, log_files, predecessor
+from swarmd.ctl.supervisord import checks, log_files, unit, unit_settings
 from swarmd.ctl.supervisord.predecessor import Predecessor
 from swarmd.ctl.supervisord.settings import (
     PASSWORD_VARIABLE,
     SERVICE,
     EndpointSettings,
     find_user,
+    is_inherited,
 )
 from swarmd.ctl.supervisord.source import Source, build
 from swarmd.errors import FailedPreconditionError, PermissionDeniedError
 from swarmd.launcher import swarmd_command
 from swarmd.state.mirror import read_report
+from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import StateDir
 from swarmd.system.endpoint_variables import ENDPOINT_VARIABLE
 from swarmd.text import is_unicode
 
 _REFERENCE: Final = re.compile(r"%\(ENV_(\w+)\)s")
-_SESSION_VARIABLE: Final = re.compile(
-    r"_|HOME|USER|LOGNAME|MAIL|SHELL|(OLD)?PWD|SHLVL|TERM|LS_COLORS|INVOCATION_ID|JOURNAL_STREAM"
-    r"|NOTIFY_SOCKET|LISTEN_(PID|FD.*)|WATCHDOG_(PID|USEC)|SSH_(CLIENT|CONNECTION|TTY)"
-    r"|(SYSTEMD|MEMORY_PRESSURE|SUDO|XDG_SESSION|SWARMD)_.*|.*\W.*"
-)
-"""These describe the old daemon's own user, login or unit, so programs do not inherit them."""
 _STORED: Final = secrets.token_hex(16)  # stands for a password that only its secret has
 
 
@@ -54,11 +50,14 @@ class Plan:
     old: Predecessor | None
     logins: list[tuple[str | None, str | None]]
     """The credentials in the files, for reading the states of the old programs."""
+    record: StackUnit | None
+    """The unit that is to control the stack."""
+    umask: int
 
     def create_logs(self) -> None:
         log_files.make_default_directory(self.settings)
         with self.settings.as_owner():
-            log_files.create(self.stack.services.values())
+            log_files.create(self.stack.services.values(), self.umask)
 
 
 def make_plan(
@@ -69,12 +68,14 @@ def make_plan(
     given: Mapping[str, str],
 ) -> Plan:
     """Return the plan, or raise SwarmError. `given` has the variables of --env-file."""
-    report, old = read_report(state_dir), predecessor.find(path)
+    report, old = read_report(state_dir), unit.find_predecessor(path, state_dir)
     previous = EndpointSettings.of_service(existing.get(f"{name}_{SERVICE}", api.Service()))
+    record = unit.find_record(state_dir, name) if previous else None
+    previous = previous and unit_settings.with_last_start(previous, record)
     old = None if old and existing and not old.pid else old
     _check_node(psutil.Process(report["pid"]), old, name if existing else "")
     known = previous.variables if previous else old.environment if old else {}
-    inherited = previous.inherited if previous else filter(_is_inherited, known)
+    inherited = previous.inherited if previous else filter(is_inherited, known)
     owner = previous.owner if previous else owners.user_name(old.uid if old else os.getuid())
     settings = EndpointSettings(
         stack=name,
@@ -94,10 +95,18 @@ def make_plan(
         settings.owner = declared or (
             owner if old or previous else owners.user_name(path.stat().st_uid)
         )
+    record = _new_record(settings, known) if old else record
+    notices: list[str] = []
+    if record:
+        record.fixed = sorted({*record.fixed, *given})
+        notices = unit_settings.read_into(record, report["pid"])
+        settings = unit_settings.with_place(settings, record)
+    elif old and old.is_user_unit:
+        notices = [f"{old.unit} will be disabled, and none of its settings will apply"]
     deployed = [service.spec for service in existing.values()]
     found = checks.Checks(settings)
     with settings.as_owner():
-        source = Source(settings, variables)
+        source = Source(settings, variables, record)
         settings.log_directory = str(log_files.choose_directory(source.config, settings))
         stack = source.convert(deployed)
     for spec in stack.services.values():
@@ -117,11 +126,19 @@ def make_plan(
     for address, user in _addresses(settings, stack.services.values()).items():
         found.check_address(user, address, held)
     found.conclude()
-    return Plan(settings, _with_endpoint(stack, settings, source), old, _logins(source, variables))
+    if record:
+        hidden = settings.password_variables
+        record.variables = {k: v for k, v in record.variables.items() if k not in hidden}
+    stack = replace(stack, notices=(*stack.notices, *found.warnings, *notices))
+    stack = _with_endpoint(stack, settings, source)
+    return Plan(settings, stack, old, _logins(source, variables), record, source.umask)
 
 
-def _is_inherited(name: str) -> bool:
-    return not _SESSION_VARIABLE.fullmatch(name)
+def _new_record(settings: EndpointSettings, known: Mapping[str, str]) -> StackUnit | None:
+    if record := unit.new_record(settings):
+        record.variables = {key: known[key] for key in settings.inherited if key in known}
+        record.fixed = list(record.variables) if unit_settings.has_wrapper(record.name) else []
+    return record
 
 
 def _check_node(node: psutil.Process, old: Predecessor | None, existing_stack: str) -> None:

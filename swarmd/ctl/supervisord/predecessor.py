@@ -18,21 +18,16 @@ from swarmd.system.units import show_unit, systemctl
 _UNITS: Final = ("supervisor.service", "supervisord.service")
 _PROGRAM: Final = re.compile(r"(.*/|supervisor\.)?supervisord(\.py)?")
 _FILE_FLAG: Final = re.compile(r"\0(?:-[nskt]*c\0?|--conf\w*[=\0])([^\0]+)")
+_IDENTIFIER_FLAG: Final = re.compile(r"\0(?:-[nskt]*i\0?|--id\w*[=\0])([^\0]+)")
 _DEFAULT_FILES: Final = (
     "supervisord.conf",
     "etc/supervisord.conf",
     "/etc/supervisord.conf",
     "/etc/supervisor/supervisord.conf",
 )
-# A started unit would run every program a second time, and its ExecStop would stop swarmd's.
-_DROP_IN: Final = """\
-[Unit]
-Description=Replaced by swarmd: run "swarmd rollback --to supervisord {stack}"
-AssertPathExists=!{path}
-
-[Service]
-TimeoutStopSec=infinity
-"""
+DROP_IN_NAME: Final = "swarmd.conf"
+HOLDER: Final = "swarmd.supervisor_unit"
+"""The module that the drop-in runs in place of supervisord."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,32 +52,32 @@ class Predecessor:
     def is_foreground(self) -> bool:
         return any(re.fullmatch(r"-[skt]*n.*|--nod.*", word) for word in self.argv)
 
-    def stop(self, path: Path, stack: str) -> None:
+    @property
+    def has_system_unit(self) -> bool:
+        return bool(self.unit) and not self.is_user_unit
+
+    @property
+    def identifier(self) -> str:
+        """The value of its -i option, or ""."""
+        return "".join(_IDENTIFIER_FLAG.findall("\0".join(self.argv))[-1:])
+
+    def stop(self, path: Path) -> None:
         """Stop it and wait for its programs. It would still start at the next boot."""
         with contextlib.suppress(psutil.NoSuchProcess):
             process = find_process(path)
             if self.unit:
-                self._block("/run", stack)
                 self._systemctl("stop", self.unit)
             if process:
                 process.terminate()
                 while process.status() != psutil.STATUS_ZOMBIE:
                     psutil.wait_procs([process], timeout=0.05)
 
-    def disable(self, stack: str) -> None:
-        if self.unit:
-            self._block("/etc", stack)
-            self._systemctl("disable", self.unit)
+    def disable(self) -> None:
+        self._systemctl("disable", self.unit)
 
     def start(self) -> None:
-        """Undo `stop` and `disable`."""
         if self.unit:
-            for root in () if self.is_user_unit else ("/run", "/etc"):
-                self._drop_in(root).unlink(missing_ok=True)
-                with contextlib.suppress(OSError):
-                    self._drop_in(root).parent.rmdir()
-            self._systemctl("daemon-reload")
-            if self.is_enabled:
+            if self.is_user_unit and self.is_enabled:
                 self._systemctl("enable", self.unit)
             self._systemctl("start", self.unit)
             return
@@ -103,18 +98,12 @@ class Predecessor:
             **identity,
         )
 
-    def _drop_in(self, root: str) -> Path:
-        return Path(root, "systemd/system", f"{self.unit}.d", "swarmd.conf")
-
-    def _block(self, root: str, stack: str) -> None:
-        if not self.is_user_unit:
-            path = self._drop_in(root)
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_text(_DROP_IN.format(stack=stack, path=path))
-            self._systemctl("daemon-reload")
-
     def _systemctl(self, *arguments: str) -> None:
         systemctl(*_scope(self.uid, self.is_user_unit), *arguments)
+
+
+def drop_in_path(unit: str, root: str = "/etc") -> Path:
+    return Path(root, "systemd/system", f"{unit}.d", DROP_IN_NAME)
 
 
 def _scope(uid: int, is_user_unit: bool) -> list[str]:
@@ -130,12 +119,27 @@ def find(path: Path) -> Predecessor | None:
     for unit in _UNITS:
         properties = show_unit(unit)
         command = re.search(r"argv\[\]=(.*?) ;", properties.get("ExecStart", ""))
-        is_enabled = properties.get("UnitFileState") == "enabled"
-        if command and is_enabled and _reads(argv := command[1].split(), "/", path):
+        # swarmd disables and blocks the unit of a stack that has been removed.
+        is_enabled = properties.get("UnitFileState") == "enabled" or drop_in_path(unit).exists()
+        argv = command[1].split() if command else []
+        if argv and HOLDER not in argv and is_enabled and _reads(argv, "/", path):
             user = properties.get("User") or "0"
             uid = int(user) if user.isdecimal() else pwd.getpwnam(user).pw_uid
-            return Predecessor(uid, argv, unit=unit, is_enabled=True)
+            return Predecessor(uid, argv, **read_place(properties), unit=unit, is_enabled=True)
     return None
+
+
+def read_place(properties: Mapping[str, str]) -> dict[str, Any]:
+    """Return the directory and umask with which a system unit starts its process."""
+    text = properties.get("WorkingDirectory", "")
+    directory = os.path.expanduser(  # noqa: PTH111 - never raises
+        re.sub("^~$", f"~{properties.get('User') or 'root'}", text.lstrip("!"))
+    )
+    is_usable = directory.startswith("/") and (text[0] != "!" or os.path.isdir(directory))  # noqa: PTH112
+    return {
+        "directory": directory if is_usable else "/",
+        "umask": int(properties.get("UMask", "22"), 8),
+    }
 
 
 def find_process(path: Path) -> psutil.Process | None:
@@ -159,7 +163,11 @@ def find_process(path: Path) -> psutil.Process | None:
 
 
 def _is_supervisord(process: psutil.Process) -> bool:
-    return any(map(_PROGRAM.fullmatch, _program_words(process.cmdline())))
+    return is_supervisord_command(process.cmdline())
+
+
+def is_supervisord_command(argv: Sequence[str]) -> bool:
+    return any(map(_PROGRAM.fullmatch, _program_words(argv)))
 
 
 def _program_words(argv: Sequence[str]) -> Sequence[str]:

@@ -1,7 +1,5 @@
-"""The Supervisor names and the processes of a program's service."""
+"""The processes of a program's service."""
 
-import functools
-import json
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
@@ -9,26 +7,9 @@ from swarmd import api
 from swarmd.api import templates
 from swarmd.api.lifecycle import stopping
 from swarmd.api.runtime import log_drivers
+from swarmd.api.supervisor_programs import identify
 
-LABEL: Final = "supervisor.program.v1"
 STREAMS: Final = ("stdout", "stderr")
-
-
-class Identity(NamedTuple):
-    """What Supervisor's API needs beyond a spec."""
-
-    group: str
-    program: str
-    process: str
-    """The template of each process's name."""
-    group_priority: int
-    priority: int
-    startretries: int
-    streams: str
-    """The streams that have a log, separated by spaces."""
-
-    def encode(self) -> str:
-        return json.dumps(self._asdict())
 
 
 class Member(NamedTuple):
@@ -48,40 +29,17 @@ class Member(NamedTuple):
         return dict(entry.partition("=")[::2] for entry in self.container.env)
 
 
-def identify(spec: api.ServiceSpec) -> Identity | None:
-    """Return None for a service that does not come from a supervisord.conf."""
-    return _parse(spec.annotations.labels.get(LABEL, ""))
-
-
-@functools.lru_cache(maxsize=1024)
-def _parse(label: str) -> Identity | None:
-    try:
-        values = json.loads(label)
-        identity = Identity(*(kind(values[key]) for key, kind in Identity.__annotations__.items()))
-        templates.expand(identity.process, templates.context(api.Task(slot=1), api.Node()))
-    except (
-        ValueError,
-        TypeError,
-        KeyError,
-        OverflowError,
-        RecursionError,
-        templates.TemplateError,
-    ):
-        return None
-    return identity
-
-
 def by_group(specs: Iterable[api.ServiceSpec]) -> dict[str, list[api.ServiceSpec]]:
     groups: dict[str, list[api.ServiceSpec]] = {}
     for spec in specs:
-        if identity := identify(spec):
+        if identity := identify(spec.annotations):
             groups.setdefault(identity.group, []).append(spec)
     return groups
 
 
 def members(spec: api.ServiceSpec, minimum: int = 0) -> Iterator[Member]:
     """Yield a program's processes, even while its service is stopped."""
-    if (identity := identify(spec)) is None:
+    if (identity := identify(spec.annotations)) is None:
         return
     driver = spec.task.log_driver
     paths = log_drivers.file_paths(driver) if driver.name == log_drivers.FILE else {}

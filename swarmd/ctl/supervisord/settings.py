@@ -7,20 +7,27 @@ back with the stack. Each password is a secret of that service.
 import json
 import os
 import pwd
+import re
 from contextlib import AbstractContextManager
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Final, Self
 
 from swarmd import api
+from swarmd.api import supervisor_programs
 from swarmd.ctl.supervisord.predecessor import Predecessor
 from swarmd.errors import FailedPreconditionError
 from swarmd.system.endpoint_variables import ENDPOINT_VARIABLE
 from swarmd.system.file_access import User, as_user
 
-SERVICE: Final = "endpoint"
+SERVICE: Final = supervisor_programs.ENDPOINT
 PASSWORD_VARIABLE: Final = "SUPERVISOR_ENDPOINT_PASSWORD_{}"  # noqa: S105 - by server index
 _FORMAT: Final = 1
+_SESSION_VARIABLE: Final = re.compile(
+    r"_|HOME|USER|LOGNAME|MAIL|SHELL|(OLD)?PWD|SHLVL|TERM|LS_COLORS|INVOCATION_ID|JOURNAL_STREAM"
+    r"|NOTIFY_SOCKET|LISTEN_(PID|FD.*)|WATCHDOG_(PID|USEC)|SSH_(CLIENT|CONNECTION|TTY)|PIDFILE"
+    r"|(SYSTEMD|MEMORY_PRESSURE|SUDO|XDG_SESSION|SWARMD)_.*|.*\W.*"
+)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -85,11 +92,19 @@ class EndpointSettings:
 
     @classmethod
     def of_service(cls, service: api.Service) -> Self | None:
+        return cls.of_container(service.spec.task.container)
+
+    @classmethod
+    def of_container(cls, container: api.ContainerSpec) -> Self | None:
         """Return the settings of an endpoint. No deployer can run a service as the node's user."""
-        container = service.spec.task.container
         text = dict(entry.partition("=")[::2] for entry in container.env).get(ENDPOINT_VARIABLE)
         is_admins = container.image == "host" and container.user == str(os.getuid())
         return cls.decode(text) if text and is_admins else None
+
+
+def is_inherited(name: str) -> bool:
+    """Return False for a variable that describes the old daemon's own user, login or unit."""
+    return not _SESSION_VARIABLE.fullmatch(name)
 
 
 def server_url(server: dict[str, Any]) -> str:

@@ -3,6 +3,7 @@
 import contextlib
 import io
 import json
+import os
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -14,16 +15,19 @@ from supervisor.dispatchers import default_handler
 from supervisor.options import EventListenerPoolConfig, ServerOptions
 
 from swarmd import api
+from swarmd.api import supervisor_programs
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.project import LoadContext, load
 from swarmd.ctl.compose.stack import Stack, build_stack
-from swarmd.ctl.importers import placeholders, supervisor, supervisor_file
+from swarmd.ctl.importers import placeholders, supervisor, supervisor_file, supervisor_keys
 from swarmd.ctl.importers.draft import Draft, Service, service_name
 from swarmd.ctl.importers.owners import Owner
 from swarmd.ctl.importers.sources import ConversionError, Location
-from swarmd.ctl.importers.supervisor_file import Program
-from swarmd.ctl.supervisord import log_files, programs
-from swarmd.ctl.supervisord.settings import SERVICE, EndpointSettings
+from swarmd.ctl.importers.supervisor_file import Config, Program
+from swarmd.ctl.supervisord import log_files, unit_settings
+from swarmd.ctl.supervisord.predecessor import Predecessor
+from swarmd.ctl.supervisord.settings import SERVICE, EndpointSettings, find_user
+from swarmd.state.stack_units import StackUnit
 
 _DAEMON_OPTIONS: Final = (
     "identifier loglevel logfile logfile_maxbytes logfile_backups pidfile user minfds minprocs"
@@ -46,8 +50,14 @@ class Options(ServerOptions):  # type: ignore[misc]
 class Source:
     """The files at one moment. Use it with the owner's rights. Raises ConversionError."""
 
-    def __init__(self, settings: EndpointSettings, variables: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        settings: EndpointSettings,
+        variables: Mapping[str, str],
+        record: StackUnit | None = None,
+    ) -> None:
         self._settings = settings
+        self._defaults = record.defaults if record else {}
         self._variables = variables
         self.config = config = supervisor_file.read(
             Path(settings.file), {}, variables, is_local=True
@@ -57,10 +67,8 @@ class Source:
             raise ConversionError(reason, Location(settings.file))
         config.notices += supervisor.drop_node(config)
         self._check_variables()
-        daemon, old = config.daemon, settings.predecessor
-        if daemon["nodaemon"] or (old and old.is_foreground):
-            daemon.update(nodaemon=False, directory="", umask=old.umask if old else 0o022)
-        daemon["directory"] = str(Path(settings.directory, daemon["directory"]))
+        resolve_place(config, settings.predecessor, settings.directory)
+        self.umask: int = config.daemon["umask"]
         handled = "user directory umask environment minfds minprocs"
         config.sections["supervisord"].consume(*handled.split(), "childlogdir", "identifier")
 
@@ -91,6 +99,8 @@ class Source:
     def daemon_options(self) -> dict[str, Any]:
         """The options of [supervisord] that only a deployment applies."""
         values = {name: getattr(self.parsed, name) for name in _DAEMON_OPTIONS.split()}
+        if (old := self._settings.predecessor) and old.identifier:
+            values["identifier"] = old.identifier
         return values | {"childlogdir": self.config.daemon["childlogdir"]}
 
     @property
@@ -103,7 +113,7 @@ class Source:
         settings, config = self._settings, self.config
         names, taken = {}, {SERVICE}
         for spec in deployed:
-            if identity := programs.identify(spec):
+            if identity := supervisor_programs.identify(spec.annotations):
                 name = spec.annotations.name.removeprefix(f"{settings.stack}_")
                 names[identity.group, identity.program] = name
                 taken.add(name)
@@ -115,15 +125,19 @@ class Source:
             definition = self._define(program, name)
             notices = program.section.notices(supervisor.PROGRAM_HINTS)
             draft.services.append(Service(name, definition, notices))
-        supervisor.order_services(draft.services, selected)
         draft.notices += supervisor.other_sections(
             config, (*supervisor.ENDPOINT_SECTIONS, "ctlplugin:")
         )
-        return replace(build(settings, draft.services, {}), notices=tuple(draft.warnings()))
+        stack = build(settings, draft.services, {})
+        # The node can start them by priority only if it gets the lowest first.
+        ordered = sorted(stack.services.items(), key=lambda item: _priority(item[1]))
+        return replace(stack, services=dict(ordered), notices=tuple(draft.warnings()))
 
     def _define(self, program: Program, name: str) -> dict[str, Any]:
         settings = self._settings
         program = log_files.with_paths(program, name, self.config, settings)
+        if find_user(settings.owner).uid not in (0, os.getuid()):
+            supervisor_keys.require_harmless(program, settings.owner)
         definition = supervisor.define(program, self.config, Owner(settings.owner))
         environment = {key: settings.variables[key] for key in settings.inherited}
         if url := program.take("serverurl") or settings.url:
@@ -134,7 +148,8 @@ class Source:
         }
         definition["x-swarmd"]["breaker"] = "off"  # each process has its own `startretries`
         definition["ulimits"] = settings.ulimits
-        definition["deploy"]["labels"][programs.LABEL] = programs.Identity(
+        unit_settings.merge(definition, self._defaults)
+        definition["deploy"]["labels"][supervisor_programs.LABEL] = supervisor_programs.Identity(
             program.group,
             program.name,
             placeholders.render_templates(program.process.process_name),
@@ -143,6 +158,20 @@ class Source:
             " ".join(log_files.streams(program)),
         ).encode()
         return definition
+
+
+def resolve_place(config: Config, old: Predecessor | None, directory: str) -> None:
+    """Set the directory and umask that the programs inherit from a supervisord."""
+    daemon = config.daemon
+    if daemon["nodaemon"] or (old and old.is_foreground):
+        daemon.update(nodaemon=False, directory="", umask=old.umask if old else 0o022)
+    daemon["directory"] = str(Path(directory, daemon["directory"]))
+
+
+def _priority(spec: api.ServiceSpec) -> tuple[int, int]:
+    identity = supervisor_programs.identify(spec.annotations)
+    assert identity is not None
+    return identity.group_priority, identity.priority
 
 
 def build(

@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 import xmlrpc.client
+from functools import partial
 
 import psutil
 import pytest
@@ -109,10 +110,14 @@ def test_unprivileged_supervisord_gains_no_rights(site):
     site.deploy()
     site.settle()
     assert {psutil.Process(site.pid(name)).username() for name in ("web", "l")} == {"games"}
+    as_owner, pid = partial(subprocess.call, user="games", cwd="/"), site.call("getPID")
+    assert as_owner(["sh", "-c", f"kill -0 {pid}"]) == 0
+    assert as_owner(["cat", f"/proc/{pid}/environ"]) == 1
     for text, error in {
         f"[program:x]\n{SLEEP}user=root": "cannot switch to user root",
         "[supervisord]\nuser=root\n[program:x]\ncommand=id\nuser=0": "cannot switch to user 0",
         "[eventlistener:x]\ncommand=id\nevents=TICK\nuser=root": "cannot switch",
+        f"[program:x]\n{SLEEP}swarmd_node_env_file=/etc/shadow": "x.conf:3: swarmd_node_env_file",
         f"[program:x]\n{SLEEP}stdout_logfile={site.node.root}/x": "games cannot write to",
         f"[fcgi-program:x]\n{SLEEP}socket=unix://{site.node.root}/x": "games cannot listen",
         f"[fcgi-program:x]\n{SLEEP}socket=unix:///proc/self/cwd/x": "games cannot listen",

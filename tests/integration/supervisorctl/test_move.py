@@ -8,14 +8,10 @@ import pytest
 from tests.support.cluster import RealNode, wait
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
-from tests.support.supervisor_site import SLEEP, Site
+from tests.support.supervisor_site import MAIN, SLEEP, SLOW, Site
 
 pytestmark = pytest.mark.timeout(300)
 PAIR = f"{SLEEP}numprocs=2\nprocess_name=%(program_name)s%(process_num)d\n"
-SLOW = (
-    'command=sh -c \'trap "touch DIR/stopping; until [ -e DIR/go ]; do sleep 0.1; done; exit" TERM;'
-    " while sleep 0.1; do :; done'\nstopwaitsecs=3600"
-)
 ONLY_UNDER_SUPERVISORD = "command=sh -c '[ -z \"$SWARMD_TASK_ID\" ] && exec sleep 1000'"
 BACK = "rollback --to supervisord supervisor"
 
@@ -136,3 +132,12 @@ def test_supervisord_that_runs_the_node_is_refused():
         node.wait_ready()
         assert "1. Delete swarmd's program section" in site.deploy(status=1)
         site.wait(swarmd="RUNNING", web="RUNNING")
+
+
+def test_failing_program_moves_without_a_control_socket(site):
+    site.file.write_text(MAIN[MAIN.index("[supervisord]") :])
+    site.programs(web=SLEEP, broken="command=false\nstartretries=0")
+    site.start_supervisord()
+    wait(lambda: "success: web" in site.read("supervisord.log"), "the start")
+    assert "Replaced supervisord" in site.deploy()
+    site.shell.run("status web")

@@ -20,6 +20,8 @@ CLOSED = "not listening on port 80, although its process is running"
 FULL = "temporary directory /tmp is full: delete files, or bind a directory there"
 REPLACES = "by its schedule, replacing the previous run"
 UNOPENED = "started; its published port does not forward yet"
+STACK_STOPPED = "its stack is stopped: run `swarmd start supervisor`"
+AWAITS_UNIT = "its stack has not started in this boot: see `systemctl status supervisor.service`"
 NEVER = {"condition": "NONE"}
 HOURLY = {"condition": "ANY", "delay": {"seconds": 3600}}
 RECYCLES = {"swarmd.min-uptime": "1s"}
@@ -184,6 +186,12 @@ CASES = {
     "between runs": well(scheduled(9, ""), [Run(S.COMPLETE)], "scheduled"),
     "run misses one time": well(scheduled(3700), [up(3700)]),
     "stopped": well(stopped(), [], "stopped: run `swarmctl service start web`"),
+    "its stack is stopped": well(
+        web(), [Run(S.READY, err=STACK_STOPPED)], f"stopped: {STACK_STOPPED}"
+    ),
+    "its stack awaits its unit": Case(
+        web(), [Run(S.READY, err=AWAITS_UNIT)], f"waiting: {AWAITS_UNIT}"
+    ),
     "scaled to zero": well(web(0), exits(9), "stopped"),
     "crash loop": Case(web(), [*exits(6, 4, 2), held(3)], *LOOP),
     "slow crash loop": Case(web(), [*exits(200, 100, 2, uptime=90), held(3)], *LOOP),

@@ -67,7 +67,9 @@ class TaskManager:
         has_lease_lapsed: Callable[[str], bool] = lambda _: False,
         find_peers: FindPeers = lambda *_, **__: (),
         secret_values: SecretValues = lambda _: (),
-        before_start: Callable[[api.Task], Awaitable[None]] = _do_nothing,
+        has_stack_stopped: Callable[[api.Task], bool] = lambda _: False,
+        before_prepare: Callable[["TaskManager"], None] = lambda _: None,
+        before_start: Callable[["TaskManager"], Awaitable[None]] = _do_nothing,
         before_remove: Callable[[api.Task, Controller], Awaitable[None]] = _do_nothing,
     ) -> None:
         self._statuses = statuses
@@ -76,6 +78,8 @@ class TaskManager:
         self._prober = prober or Prober()
         self._on_status = on_status
         self._has_lease_lapsed = has_lease_lapsed
+        self._has_stack_stopped = has_stack_stopped
+        self._before_prepare = before_prepare
         self._before_start = before_start
         self._before_remove = before_remove
         self._clock = clock
@@ -273,6 +277,7 @@ class TaskManager:
         if call is Call.SHUTDOWN:
             return await self._stop()
         if call is Call.PREPARE:
+            self._before_prepare(self)
             await self._statuses.wait_saved()
             async with self._starts.begin(self.task.service_id, call):
                 await (await self._engine.get(call)).prepare()
@@ -291,7 +296,7 @@ class TaskManager:
         return await self._engine.details()
 
     async def _start(self) -> api.TaskStatus:
-        await self._before_start(self.task)
+        await self._before_start(self)
         await self._router.prepare(self.task)
         # Save first, so that after a crash the database shows that the task may have started.
         await self._statuses.wait_saved()
@@ -352,6 +357,8 @@ class TaskManager:
             return
         if step.call is Call.RESET:
             self._statuses.discard(self.task.id)
+        elif task_steps.is_terminal(state) and self._has_stack_stopped(self.task):
+            self._record.stop(StopReason.NODE_SHUTDOWN)
         elif task_steps.is_terminal(state) and self._has_lease_lapsed(self.task.id):
             self._record.stop(StopReason.LEASE_EXPIRED)
         self._record.advance(state, message, details)
@@ -365,6 +372,8 @@ class TaskManager:
             await self._back_off(error)
         elif isinstance(error, errors.StoppedError) and self.state.stop(error.reason) != self.state:
             self._record.stop(error.reason)
+        elif step.call is not Call.SHUTDOWN and self._has_stack_stopped(self.task):
+            self._record.stop(StopReason.NODE_SHUTDOWN)
         else:
             await self._fail(step, error)
 

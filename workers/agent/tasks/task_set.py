@@ -42,6 +42,7 @@ from workers.agent.session.reporter import Reporter
 from workers.agent.tasks import boots
 from workers.agent.tasks.config_cache import ConfigCache
 from workers.agent.tasks.dependencies import DependencySet
+from workers.agent.tasks.gates import Gates
 from workers.agent.tasks.handover import Peer
 from workers.agent.tasks.local_restarts import LocalRestarts, same_replica
 from workers.agent.tasks.outages import Outages
@@ -119,6 +120,7 @@ class TaskSet:
         self._unsupervised: dict[str, TaskManager] = {}
         self.is_shutting_down = False
         self.contact = ManagerContact(clock, self._notify)
+        self.gates = Gates(dirs.disk, clock)
         self.leases = LeaseHolder(guard, self._retry, clock)
         self.restarts = LocalRestarts(
             self._managers,
@@ -146,6 +148,7 @@ class TaskSet:
                 self._dependencies.configs.update(self._config_cache.load())
                 self._group.create_task(self._config_cache.run())
             self._adopt(self._db.records)
+            self._group.create_task(self.gates.run())
             self._group.create_task(self._remove_orphans())
             self._group.create_task(self._remove_dns_links())
             self._group.create_task(self.leases.keep_guard_running(self._expire_lease))
@@ -274,6 +277,9 @@ class TaskSet:
             self.leases.adopt(record.task)
             if record.assigned:
                 self._boot.mark_earlier_exit(record.task)
+                has_ended = self._outages and record.task.id in self._outages.missed_ends
+                if tasks.is_running(record.task) and not has_ended:
+                    self.gates.adopt(record.task)
                 self._reporter.update(record.task.id, record.task.status)
                 self._managers[record.task.id] = self._start(record.task)
                 self.restarts.adopt(self._managers[record.task.id])
@@ -329,6 +335,7 @@ class TaskSet:
         self._db.put(task)
         if manager is not None:
             manager.update(task)
+            self.gates.observe(manager)
             if tasks.has_started(task) and TaskCondition.DATA_WAIT.holds(manager.status):
                 manager.start_locally()  # An earlier agent has restarted it.
                 self._unsupervised[task.id] = manager
@@ -370,6 +377,8 @@ class TaskSet:
             has_lease_lapsed=self.leases.has_lapsed,
             find_peers=self._find_peers,
             secret_values=self._dependencies.secret_values,
+            has_stack_stopped=self.gates.has_stopped,
+            before_prepare=self.gates.require_open,
             before_start=self._wait_until_startable,
             before_remove=self._before_remove,
             clock=self._clock,
@@ -379,6 +388,7 @@ class TaskSet:
         self._group.create_task(self._run_manager(manager))
         self._task_added.notify()
         self._observe(task, manager.status)
+        self.gates.observe(manager)
         self._refresh_routes(task)
         return manager
 
@@ -410,6 +420,7 @@ class TaskSet:
 
     def _on_status(self, manager: TaskManager) -> None:
         self._observe(manager.task, manager.status)
+        self.gates.observe(manager)
         if manager.has_exited:
             self._unsupervised.pop(manager.task.id, None)
             self.leases.release(manager.task.id)
@@ -423,8 +434,9 @@ class TaskSet:
         self._refresh_routes(manager.task)
         self._notify()
 
-    async def _wait_until_startable(self, task: api.Task) -> None:
+    async def _wait_until_startable(self, starting: TaskManager) -> None:
         """Keep a task from running alongside its predecessor or replacement, or unisolated."""
+        task = starting.task
         while (
             self.restarts.may_have_moved(task)
             or self.contact.is_removed
@@ -437,6 +449,7 @@ class TaskSet:
             )
         ):
             await wait_event(self._changed.next, self._clock, _RECHECK_SECONDS)
+        await self.gates.wait_turn(starting)
         if self._networks is not None:
             self._networks.require_isolation(task)
         if (manager := self._managers.get(task.id)) and self.contact.is_connected:

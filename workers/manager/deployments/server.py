@@ -28,8 +28,9 @@ from swarmd.errors import (
 from swarmd.store import ReadTx, Select, Store, WatchOverflowError, WriteTx, by
 from workers.manager.control import domain_checks, service_writes
 from workers.manager.control.handlers import Context
-from workers.manager.deployments import changes, excuses, outcomes, plans, tracking
+from workers.manager.deployments import changes, excuses, outcomes, plans, stopped_stacks, tracking
 from workers.manager.deployments.statuses import Status, get_status
+from workers.manager.node_calls.server import NodeCallRelay
 from workers.manager.write_retry import is_store_failure
 
 _ID: Final = re.compile(r"[0-9a-z]{25}")
@@ -44,7 +45,10 @@ _MAX_CHOICES_BYTES: Final = 8192
 class DeploymentsApi(DeploymentsServicer):
     """Handlers that read and update the store. DeploymentRunner reacts to their changes."""
 
-    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
+    def __init__(
+        self, store: Store, clock: Clock, rng: Random, relay: NodeCallRelay | None = None
+    ) -> None:
+        self._relay = relay
         self._store = store
         self._clock = clock
         self._rng = rng
@@ -58,6 +62,10 @@ class DeploymentsApi(DeploymentsServicer):
             raise InvalidArgumentError(
                 f"the paths of --env-file have over {_MAX_CHOICES_BYTES} bytes: use fewer files"
             )
+        whole_stack = messages.StartOperationRequest(
+            action=request.action, stacks=[request.subject]
+        )
+        await stopped_stacks.start(self._store.view(), whole_stack, self._relay)
         # A large deployment takes several transactions, which must not depend on the client.
         return await asyncio.shield(self._start(request, context))
 
@@ -72,6 +80,7 @@ class DeploymentsApi(DeploymentsServicer):
         actions = deployments.OPERATIONS if has_targets else (Deployment.START,)
         if request.action not in actions or has_targets == request.HasField("spec"):
             raise InvalidArgumentError("an operation needs an action, and either targets or a spec")
+        await stopped_stacks.start(self._store.view(), request, self._relay)
         return await self._operate(request.action, request, context, deployments.OPERATION_KIND)
 
     async def AwaitChanges(

@@ -22,7 +22,7 @@ from swarmd.api.replicas.state import WORKING, State
 from swarmd.api.replicas.summary import Summary
 from swarmd.store import ReadTx, by
 from workers.manager import slots
-from workers.manager.deployments import replicas
+from workers.manager.deployments import replicas, stopped_stacks
 from workers.manager.orchestrators import manual_starts, start_order
 from workers.manager.placement import dirty, fit, outages
 from workers.manager.states.facts import facts_of
@@ -97,6 +97,8 @@ def get_status(
 def _evaluate_change(
     tx: ReadTx, deployment: Deployment, member: Deployment.Member, service: api.Service, now: float
 ) -> Status:
+    if held := _evaluate_hold(tx, deployment, member, service):
+        return held
     if member.change == Deployment.RESTART_SERVICE:
         return _evaluate_restart(tx, service, member, times.seconds(deployment.since), now)
     status = _evaluate(
@@ -122,6 +124,20 @@ def _evaluate_change(
         ).progress.verdict is not Verdict.CONVERGED:
             return exits
     return status
+
+
+def _evaluate_hold(
+    tx: ReadTx, deployment: Deployment, member: Deployment.Member, service: api.Service
+) -> Status | None:
+    """Return the outcome for a program whose supervisord.conf stack stays stopped."""
+    if deployment.action in (Deployment.START, Deployment.RESTART):
+        refusal = stopped_stacks.find_refusal(tx, service, times.seconds(deployment.since))
+        progress = Progress(Verdict.FAILED, 0, 1, reasons=(refusal,), is_final=True)
+        return Status(service, progress, headline="failed to start") if refusal else None
+    if not (hold := stopped_stacks.describe_hold(tx, service)):
+        return None
+    warning = f"{member.name} is not running, because {hold}" if member.change else ""
+    return Status(service, Progress(Verdict.CONVERGED, 0, 0, is_final=True), warning)
 
 
 def _is_retrying(tx: ReadTx, status: Status, deployment: Deployment) -> bool:

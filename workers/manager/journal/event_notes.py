@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from swarmd import api
-from swarmd.api import conditions, nodes, services, tasks, times
+from swarmd.api import conditions, nodes, services, supervisor_programs, tasks, times
 from swarmd.api.conditions import TaskCondition, UpdateCondition
 from swarmd.api.display import unclean_stops
 from swarmd.api.display.words import counted
@@ -104,7 +104,8 @@ def _of_status(new: api.Task, old: api.Task, tx: ReadTx) -> Iterator[_Happening]
 def _describe_exit(task: api.Task) -> _Happening:
     is_job, error = tasks.belongs_to_job(task), task.status.err or task.status.message
     if tasks.was_stopped_by_shutdown(task):
-        return Category.CHANGE, "stopped", "its server was shut down"
+        subject = "stack or server" if supervisor_programs.rank_of(task) else "server"
+        return Category.CHANGE, "stopped", f"its {subject} was shut down"
     if tasks.lost_engine(task) and (source := TaskCondition.LOST_WITH.detail(task.status)):
         return Category.FAILURE, "lost", f"its {source} went down"
     if not tasks.has_outcome(task):

@@ -217,6 +217,11 @@ class Rollout:
             return True
         return not self._dirty and not services.update_in_progress(self.service)
 
+    @property
+    def is_replacing(self) -> bool:
+        """Whether tasks have yet to be replaced, or their replacements have yet to start."""
+        return bool(self._dirty or self._in_progress) and not services.update_paused(self.service)
+
     def _clear(self, key: Key) -> None:
         self._dirty.pop(key, None)
         self._urgent.pop(key, None)

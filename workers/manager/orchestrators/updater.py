@@ -12,7 +12,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import services, tasks, times
+from swarmd.api import services, supervisor_programs, tasks, times
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.api.releases import canaries
@@ -48,6 +48,8 @@ class Updater(TimedLoop):
         self._abandoned: set[str] = set()
         self._touched: dict[str, set[Key]] = {}
         self._observing_since = 0.0
+        self._ranks: dict[str, supervisor_programs.Rank] = {}
+        self._waiting: set[str] = set()  # the programs that wait for a lower priority's update
 
     def request(self, service_id: str) -> None:
         """Request that a service's slots be updated to its current spec.
@@ -85,7 +87,8 @@ class Updater(TimedLoop):
     async def reconcile(self) -> None:
         now = self.clock.now()
         planned: list[tuple[api.Service, Step, list[Change]]] = []
-        for service_id in sorted(await self._refresh_rollouts(now)):
+        due = await self._refresh_rollouts(now)
+        for service_id in sorted(due | self._take_turns()):
             if (rollout := self._rollouts.get(service_id)) is not None:
                 with self._abandon_on_fault(service_id):
                     step = rollout.step(now)
@@ -95,6 +98,15 @@ class Updater(TimedLoop):
             results = iter(await self.commit([item for *_, part in planned for item in part]))
             for service, step, changes in planned:
                 self._requeue(service, step, list(islice(results, len(changes))))
+
+    def _take_turns(self) -> set[str]:
+        """Update `_waiting`, and return the programs whose lower priorities have been updated."""
+        self._ranks = {key: rank for key, rank in self._ranks.items() if key in self._rollouts}
+        replacing = {k: rank for k, rank in self._ranks.items() if self._rollouts[k].is_replacing}
+        first = {rank.stack: rank for rank in sorted(set(replacing.values()), reverse=True)}
+        waited = self._waiting
+        self._waiting = {key for key, rank in replacing.items() if rank != first[rank.stack]}
+        return waited - self._waiting
 
     @contextmanager
     def _abandon_on_fault(self, service_id: str) -> Iterator[None]:
@@ -129,6 +141,8 @@ class Updater(TimedLoop):
             return
         rollout = Rollout(canaries.as_update(service), old, self._observing_since)
         self._rollouts[service_id] = rollout
+        if rank := supervisor_programs.rank_of(service):
+            self._ranks[service_id] = rank
         by_slot = slots.group(service, tx.tasks.find(by.service(service_id)))
         # Changes that arrive during this scan are queued as events.
         async for key, slot in iter_cooperatively(by_slot.items()):
@@ -145,6 +159,8 @@ class Updater(TimedLoop):
         """Schedule the rollout's next check, and return the changes for this step."""
         service = rollout.service
         replaced = [task for slot in step.replace for task in slot]
+        if replaced and service.id in self._waiting and not services.rolling_back(service):
+            return []
         if replaced and not start_order.may_update(self.store.view(), service, replaced):
             self.deadlines.set(service.id, now + _DEPENDENCY_POLL_SECONDS)
             return []

@@ -1,6 +1,7 @@
 """The commands swarmctl stack from-supervisor, from-systemd and from-crontab."""
 
 import asyncio
+import contextlib
 import functools
 import os
 import socket
@@ -28,7 +29,7 @@ from swarmd.ctl.importers import (
     systemd_file,
 )
 from swarmd.ctl.importers.draft import Draft, pinning_note
-from swarmd.ctl.settings import Settings
+from swarmd.ctl.settings import Settings, current_settings
 from swarmd.errors import SwarmError
 
 _LOOKUP_SECONDS: Final = 5
@@ -112,13 +113,21 @@ def _timezone(name: str) -> str:
 def from_supervisor(file: Path, run_as: str) -> Draft:
     """Convert a supervisord.conf to a Compose file"""
     owner = owners.resolve(run_as, file if os.access(file, os.F_OK) else None)
-    old = None
+    old = state_dir = None
     if sys.platform == "linux":
-        from swarmd.ctl.supervisord.predecessor import find  # noqa: PLC0415
+        from swarmd.ctl.supervisord.local_node import find_state_dir  # noqa: PLC0415
+        from swarmd.ctl.supervisord.unit import find_predecessor  # noqa: PLC0415
+        from swarmd.ctl.supervisord.unit_conversion import convert  # noqa: PLC0415
 
-        old = find(file.absolute())
+        with contextlib.suppress(SwarmError):
+            state_dir = find_state_dir(current_settings(click.get_current_context()))
+        old = find_predecessor(file.absolute(), state_dir)
     seen = owners.basic_variables(owner.name, old.environment if old else {})
-    draft = supervisor.convert(supervisor_file.read(file, os.environ, seen), owner)
+    config = supervisor_file.read(file, os.environ, seen)
+    if old and old.has_system_unit:
+        draft = convert(config, owner, old)
+    else:
+        draft = supervisor.convert(config, owner)
     click.echo(supervisor.NO_ENDPOINT_NOTE, err=True)
     return draft
 

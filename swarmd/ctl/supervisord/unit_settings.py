@@ -1,0 +1,229 @@
+"""Apply the settings and variables of supervisord's unit to the programs, which run outside it."""
+
+import contextlib
+import pwd
+import re
+import resource
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Final
+
+from swarmd.api.runtime import capabilities, env_files
+from swarmd.api.settings.options import BY_LABEL, OPTIONS
+from swarmd.ctl.importers import systemd_file, systemd_process, systemd_syntax
+from swarmd.ctl.importers.directives import Directive, Notice, Section
+from swarmd.ctl.importers.draft import ulimit
+from swarmd.ctl.importers.systemd_file import Unit
+from swarmd.ctl.importers.systemd_filesystem import FileSystem
+from swarmd.ctl.supervisord.predecessor import DROP_IN_NAME, is_supervisord_command, read_place
+from swarmd.ctl.supervisord.settings import EndpointSettings, find_user, is_inherited
+from swarmd.errors import FailedPreconditionError, SwarmError
+from swarmd.state.stack_units import StackUnit
+from swarmd.system.units import show_unit
+from swarmd.text import is_unicode
+
+# systemd still applies these, or they concern only its main process.
+_KEPT: Final = (
+    "Type ExecStart ExecStartPre ExecStartPost ExecCondition ExecReload ExecStopPost Environment"
+    " EnvironmentFile PassEnvironment UnsetEnvironment User WorkingDirectory UMask Restart*"
+    " Timeout* Kill* SendSIG* PIDFile GuessMainPID NotifyAccess RemainAfterExit StartLimit*"
+    " SuccessExitStatus PermissionsStartOnly Standard* Syslog* X-*"
+)
+_DIRECTORIES: Final = {"Runtime": "%t", "State": "%S", "Cache": "%C", "Logs": "%L"}
+_HINTS: Final = {
+    "PrivateTmp": "the programs share the host's /tmp; swarmd_private_tmp=true gives each of a"
+    " program's processes its own",
+    "Memory* CPU* Tasks*": "it no longer covers the programs; limit each with swarmd_limit_memory,"
+    " swarmd_limit_cpu or swarmd_limit_pids",
+    "ExecStop": "this command is not run; ExecStopPost= is",
+    "Group": "the programs have the groups of their user",
+    "*": "it does not apply to the programs",
+}
+
+
+def load(name: str) -> Unit:
+    """Return the unit without swarmd's own drop-in."""
+    (unit,) = systemd_file.load_all([show_unit("--", name).get("FragmentPath") or name])
+    for title, section in unit.sections.items():
+        unit.sections[title] = Section(i for i in section.peek("*") if not _is_in_drop_in(i))
+    return unit
+
+
+def _is_in_drop_in(directive: Directive) -> bool:
+    return directive.location.file.endswith(f".d/{DROP_IN_NAME}")
+
+
+def find_uid(properties: Mapping[str, str]) -> int:
+    return find_user(properties.get("User") or "0").uid
+
+
+def reloads_daemon(name: str) -> bool:
+    """Return False if the unit's reload does something else, such as `supervisorctl update`."""
+    commands = load(name).service.take_list("ExecReload")
+    return not commands or (
+        len(commands) == 1 and bool(re.search(r"HUP| reload$", commands[0].value))
+    )
+
+
+def has_wrapper(name: str) -> bool:
+    """Return whether a script or a shell starts the unit's supervisord."""
+    commands = load(name).service.take_list("ExecStart")
+    return not all(is_supervisord_command(item.value.lstrip("-@+!:").split()) for item in commands)
+
+
+def read_variables(name: str) -> dict[str, str]:
+    """Return the variables with which a stopped unit would start."""
+    unit, variables = load(name), {}
+    for _, word in unit.take_words("Environment"):
+        key, _, variables[key] = word.partition("=")
+    return variables | read_file_variables(unit)
+
+
+def read_file_variables(unit: Unit) -> dict[str, str]:
+    variables: dict[str, str] = {}
+    for directive in unit.service.take_list("EnvironmentFile"):
+        with contextlib.suppress(OSError):  # its ExecStartPre= may create the file
+            variables |= env_files.load([unit.expand(directive.value)])
+    return variables
+
+
+def convert(name: str, node_pid: int = 0) -> tuple[dict[str, Any], list[Notice]]:
+    """Return the Compose keys for every program, and a warning for each setting that is lost."""
+    unit = load(name)
+    section, user = unit.service, find_uid(show_unit("--", name))
+    if section.parse(systemd_syntax.boolean, "DynamicUser"):
+        raise FailedPreconditionError(f"{name} has DynamicUser=: give it a permanent User=")
+    _consume_equivalent(section, name, user)
+    view = replace(unit, sections={"Service": Section(_file_system_directives(unit))})
+    file_system, labels = FileSystem(view), systemd_process.options(unit)
+    section.consume(
+        *(item.key for item in view.service.peek("*") if view.service.is_consumed(item))
+    )
+    section.consume(*(f"{kind}Directory*" for kind in (*_DIRECTORIES, "Configuration")))
+    privileges = systemd_process.privileges(unit, is_root=not user)
+    if not user:  # supervisord dropped these when it switched to a program's user
+        privileges |= {"group_add": [], "cap_add": []}
+    options = {BY_LABEL[label].name: text for label, text in file_system.labels().items()}
+    definition = {
+        **privileges,
+        **file_system.compose_keys(),
+        "oom_score_adj": systemd_process.oom_score(unit),
+        "ulimits": {
+            key: _reachable(key, value, node_pid)
+            for key, value in systemd_process.ulimits(section).items()
+            if value is not None
+        },
+        "x-swarmd": options | {"nice": labels[OPTIONS["nice"].label]},
+    }
+    notices = {*section.notices(_HINTS), *_warnings(view.service)}
+    # The converter warns about how a service would read these files, but systemd reads them.
+    lost = sorted(item for item in notices if not item.text.startswith("EnvironmentFile"))
+    return {key: value for key, value in definition.items() if value}, lost
+
+
+def _reachable(name: str, limit: int | dict[str, int], node_pid: int) -> int | dict[str, int]:
+    """Lower a limit that cannot be raised, as in a container. systemd does the same."""
+    highest = resource.prlimit(node_pid, getattr(resource, f"RLIMIT_{name.upper()}"))[1]
+    if highest < 0 or _may_raise_limits():
+        return limit
+    values = limit.values() if isinstance(limit, dict) else (limit, limit)
+    return ulimit(*(value if 0 <= value <= highest else highest for value in values))
+
+
+def _may_raise_limits() -> bool:
+    status, uids = (Path("/proc/self", name).read_text() for name in ("status", "uid_map"))
+    effective = int(re.findall(r"CapEff:\s*(\w+)", status)[0], 16)
+    has_capability = effective >> capabilities.NAMES.index("CAP_SYS_RESOURCE") & 1
+    return bool(has_capability) and uids.split() == ["0", "0", "4294967295"]
+
+
+def _warnings(section: Section) -> list[Notice]:
+    """Return only the warnings about the settings that were read."""
+    section.consume("*")
+    return section.notices({})
+
+
+def _consume_equivalent(section: Section, name: str, uid: int) -> None:
+    """Consume the settings that keep their effect, or that have none."""
+    section.consume(*_KEPT.split())
+    if has_wrapper(name):
+        text = "is replaced: the variables that it sets are stored, but it no longer runs"
+        section.warn(section.peek("ExecStart")[-1], text)
+    if all(
+        re.search(r"supervisorctl.* shutdown|kill ", i.value)
+        for i in section.peek("ExecStop")
+        if i.value
+    ):
+        section.consume("ExecStop")
+    groups = show_unit("--", name).get("Group", "")
+    if groups in ("", pwd.getpwuid(uid).pw_name, str(pwd.getpwuid(uid).pw_gid)):
+        section.consume("Group")
+    for directive in section.peek("Private*", "Protect*", "Restrict*", "Lock*", "MemoryDeny*"):
+        section.accept(directive.key, systemd_syntax.FALSE)
+    section.accept("TasksMax", ("infinity",))
+
+
+def _file_system_directives(unit: Unit) -> Iterator[Directive]:
+    """Leave out what the programs shared: systemd still creates the directories."""
+    for directive in unit.service.peek("*"):
+        root = _DIRECTORIES.get(directive.key.removesuffix("Directory"))
+        if root and directive.value:
+            paths = " ".join(f"-{root}/{name}" for name in directive.value.split())
+            yield Directive("ReadWritePaths", paths, directive.location)
+        elif directive.key != "PrivateTmp" and "Directory" not in directive.key:
+            yield directive
+
+
+def merge(definition: dict[str, Any], defaults: Mapping[str, Any]) -> None:
+    """Add the unit's keys to a program's definition, which cannot lift one of its restrictions."""
+    own = definition["x-swarmd"]
+    for name, text in defaults.get("x-swarmd", {}).items():
+        if text and OPTIONS[name].type.is_list and own.get(name):
+            own[name] += f",{text}"
+        elif text and (OPTIONS[name].type.switch or not own.get(name)):
+            own[name] = text
+    definition["ulimits"] = defaults.get("ulimits", {}) | definition["ulimits"]
+    definition |= {key: value for key, value in defaults.items() if key not in definition}
+
+
+def refresh(
+    record: StackUnit, variables: Mapping[str, str] | None, hidden: Mapping[str, int]
+) -> list[str]:
+    """Update a record at a start of its unit, and return the warnings. `hidden` are passwords."""
+    if variables is not None:
+        current = {
+            name: value
+            for name, value in variables.items()
+            if is_inherited(name) and name not in hidden and is_unicode(value)
+        }
+        record.variables = dict.fromkeys(record.variables) | current
+    try:
+        return read_into(record)
+    except SwarmError as error:
+        return [f"the settings of {record.name} were not read again: {error}"]
+
+
+def read_into(record: StackUnit, node_pid: int = 0) -> list[str]:
+    """Store the unit's current settings in its record, and return the warnings."""
+    record.defaults, notices = convert(record.name, node_pid)
+    if not has_wrapper(record.name):
+        record.predecessor |= read_place(show_unit("--", record.name))
+    return list(map(str, notices))
+
+
+def with_place(settings: EndpointSettings, record: StackUnit) -> EndpointSettings:
+    """Return the settings with the unit's directory and umask."""
+    old, place = settings.predecessor, record.predecessor
+    old = old and replace(old, directory=place["directory"], umask=place["umask"])
+    return replace(settings, predecessor=old)
+
+
+def with_last_start(settings: EndpointSettings, record: StackUnit | None) -> EndpointSettings:
+    """Return the settings with the variables, directory and umask of the unit's last start."""
+    if record is None:
+        return settings
+    own = {name: value for name, value in record.variables.items() if name not in record.fixed}
+    variables = {n: v for n, v in {**settings.variables, **own}.items() if v is not None}
+    inherited = sorted(variables.keys() & {*settings.inherited, *own})
+    return replace(with_place(settings, record), variables=variables, inherited=inherited)

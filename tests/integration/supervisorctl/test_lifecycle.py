@@ -1,0 +1,182 @@
+"""One stop and one start, without systemd, and the order of priorities in both."""
+
+import os
+import signal
+
+import psutil
+import pytest
+
+from swarmd.state.stack_gates import Gate, Phase
+from swarmd.state.state_dir import StateDir
+from tests.support.cluster import wait
+from tests.support.quorum import suspend
+from tests.support.supervisor_site import SLEEP, SLOW
+
+pytestmark = pytest.mark.timeout(300)
+
+
+def recording(priority, stop_seconds=0):
+    trap = f"sleep {stop_seconds}; echo $SUPERVISOR_PROCESS_NAME >>DIR/stops; exit"
+    script = f'trap "{trap}" TERM; while :; do sleep 0.05; done'
+    return f"command=sh -c '{script}'\npriority={priority}\nstartsecs=0\n"
+
+
+@pytest.fixture
+def levels(site):
+    """The names of programs in the order in which they start. The later ones are slow to stop."""
+    site.programs(zdb=recording(1), queue=recording(2, 0.3), app=recording(3, 0.6))
+    return ["zdb", "queue", "app"]
+
+
+def take_stops(site):
+    names = site.read("stops").split()
+    (site.directory / "stops").unlink(missing_ok=True)
+    return names
+
+
+def start_order(site, names):
+    """Return the names in the order of their forks."""
+    site.wait(**dict.fromkeys(names, "RUNNING"))
+    pids = {name: site.pid(name) for name in names}
+    return sorted(names, key=lambda name: (psutil.Process(pids[name]).create_time(), pids[name]))
+
+
+def boot(site):
+    site.node.kill_all()
+    Gate.find(StateDir(site.node.state_dir), "supervisor").enter(Phase.NEW)
+    site.node.swarmd("start")
+
+
+@pytest.mark.parametrize("request_stop", ["shutdown", signal.SIGTERM, signal.SIGINT])
+def test_stop_ends_the_programs_in_reverse_order(site, levels, request_stop):
+    site.record_events()
+    site.deploy()
+    site.settle()
+    endpoint = psutil.Process(int(site.read("supervisord.pid")))
+    if request_stop == "shutdown":
+        assert site.ctl("shutdown") == (0, "Shut down\n")
+    else:
+        endpoint.send_signal(request_stop)
+    endpoint.wait(60)
+    assert take_stops(site) == levels[::-1]
+    assert not (site.directory / "s.sock").exists()
+    assert "EXITED" not in site.read("events")
+    assert site.read("events").count("PROCESS_STATE_STOPPED processname:zdb") == 1
+    wait(lambda: "Nothing is running" in site.shell.run("status"), "the manager")
+    site.shell.run("status --check")
+    assert "swarmd start supervisor" in site.shell.run("start app", 1)
+
+    site.programs(app=f"{recording(3)}environment=V=2")
+    assert "stack is stopped" in site.deploy()
+    assert site.node.task_processes() == {}
+    site.shell.run("start supervisor")
+    assert start_order(site, levels) == levels
+    assert site.environment("app")["V"] == "2"
+    assert "crashed" not in site.shell.run("explain supervisor")
+
+
+@pytest.mark.parametrize("request_reload", ["reload", signal.SIGHUP])
+def test_reload_is_a_stop_and_a_start(site, levels, request_reload):
+    site.programs(paused=SLEEP, gone=SLEEP, manual=f"{SLEEP}autostart=false")
+    site.deploy()
+    site.ctl("stop paused")
+    site.ctl("start manual")
+    site.write("gone", "")
+    site.programs(new="command=/no/such/program\nstartretries=0")
+    pid = site.call("getPID")
+    site.ctl("reload") if request_reload == "reload" else os.kill(pid, request_reload)
+    site.wait(paused="RUNNING", manual="STOPPED", new="FATAL")
+    assert (take_stops(site), start_order(site, levels)) == (levels[::-1], levels)
+    assert ("gone" in site.states(), site.call("getPID")) == (False, pid)
+
+
+def test_stop_and_start_need_no_manager(site, levels):
+    site.deploy()
+    site.settle()
+    old = site.pid("app")
+    site.programs(new=SLEEP)
+    with suspend([site.node.pid, site.node.worker_pid("manager")]):
+        wait(lambda: "not available" in site.ctl("reread")[1], "the outage")
+        assert site.ctl("reload") == (0, "Restarted supervisord\n")
+        wait(lambda: site.pid("app") not in (0, old), "the start")
+        assert (take_stops(site), start_order(site, levels)) == (levels[::-1], levels)
+        assert "there was no manager" in site.ctl("maintail")[1]
+    site.shell.run("stop")
+    endpoint = psutil.Process(site.call("getPID"))
+    assert site.ctl("shutdown") == (0, "Shut down\n")
+    endpoint.wait(60)
+    assert take_stops(site) == levels[::-1]
+    site.node.start()
+    wait(lambda: "Nothing is running" in site.shell.run("status"), "the manager")
+
+
+def test_boot_applies_the_files_and_keeps_choices_by_name(site):
+    runs = "command=sh -c 'echo $SUPERVISOR_PROCESS_NAME$V >>DIR/runs; exec sleep 1000'\n"
+    manual = f"{runs}autostart=false\n"
+    site.programs(web=runs, gone=runs, paused=runs, manual=manual, idle=manual)
+    site.deploy()
+    site.ctl("stop paused")
+    site.ctl("start manual")
+    (site.directory / "runs").unlink()
+    site.write("gone", "")
+    edited = "environment=V=2"
+    site.programs(web=runs + edited, paused=runs + edited, manual=manual + edited, new=runs)
+    boot(site)
+    site.wait(web="RUNNING", new="RUNNING", manual="RUNNING", paused="STOPPED", idle="STOPPED")
+    assert sorted(site.read("runs").split()) == ["manual2", "new", "web2"]
+
+    site.write("typo", "nonsense")
+    boot(site)
+    site.wait(web="RUNNING", new="RUNNING", manual="RUNNING", paused="STOPPED")
+    wait(lambda: "typo.conf:1" in site.shell.run("status"), "the warning")
+
+
+def test_replacing_the_endpoint_stops_no_program(site):
+    site.programs(web=SLEEP)
+    site.deploy()
+    pids = site.pid("web"), site.call("getPID")
+    site.shell.run("restart supervisor_endpoint")
+    assert site.pid("web") == pids[0]
+    assert site.call("getPID") != pids[1]
+
+
+@pytest.mark.parametrize("fault", ["stopped", "broken"])
+def test_order_holds_without_a_middle_program(site, levels, fault):
+    site.deploy()
+    assert start_order(site, levels) == levels
+    assert "depends-on" not in str(site.node.tasks())
+    site.ctl("stop queue")
+    if fault == "broken":
+        site.programs(queue="command=/no/such/program\npriority=2")
+        site.ctl("update")
+    take_stops(site)
+    site.shell.run("restart zdb app")
+    assert (take_stops(site), start_order(site, ["zdb", "app"])) == (["zdb", "app"],) * 2
+    site.shell.run("stop supervisor")
+    assert take_stops(site) == ["app", "zdb"]
+    site.shell.run("start supervisor", int(fault == "broken"))
+    assert start_order(site, ["zdb", "app"]) == ["zdb", "app"]
+    site.shell.run("stop --tasks")
+    assert [name for name in take_stops(site) if name != "queue"] == ["app", "zdb"]
+
+
+def test_restart_outlasts_a_manager_that_hangs_after_its_stop(site):
+    site.programs(slow=SLOW, web=SLEEP)
+    site.deploy()
+    with site.popen("restart all") as client:
+        wait((site.directory / "stopping").exists, "the stop")
+        with suspend([site.node.pid, site.node.worker_pid("manager")]):
+            (site.directory / "go").touch()
+            site.wait(slow="STOPPED", web="STOPPED")  # only the node knows this
+        assert "ERROR" not in client.stdout.read()
+    assert site.states() == {"slow": "RUNNING", "web": "RUNNING"}
+
+
+def test_removal_is_not_undone_by_the_endpoint(site):
+    """The listener keeps the endpoint alive after its gate has been removed."""
+    site.programs(app=SLEEP)
+    listener = "command=sh -c 'trap \"\" TERM; exec sleep 1d'\nevents=TICK_60\nstopwaitsecs=2"
+    site.write("slow", f"[eventlistener:slow]\n{listener}")
+    site.deploy()
+    site.shell.run("rm supervisor")
+    assert "supervisor_app" not in site.shell.run("status", None)

@@ -1,0 +1,75 @@
+"""Operations on a supervisord.conf stack that its unit or `supervisorctl shutdown` has stopped.
+
+That stop is not stored. The node holds the stack's tasks, and only the node can release them.
+"""
+
+import contextlib
+from collections.abc import Iterable
+from typing import Final
+
+from swarmd import api
+from swarmd.api import supervisor_programs, tasks
+from swarmd.api.conditions import TaskCondition
+from swarmd.api.lifecycle import stopping
+from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
+from swarmd.errors import FailedPreconditionError, UnimplementedError
+from swarmd.store import ReadTx, by
+from workers.manager.history import stack_history
+from workers.manager.node_calls.server import NodeCallRelay
+
+_HOLDS: Final = (
+    TaskCondition.STACK_STOPPED,
+    TaskCondition.AWAITS_UNIT,
+    TaskCondition.STACK_REFUSED,
+)
+
+
+def describe_hold(tx: ReadTx, service: api.Service) -> str:
+    """Return why the node holds the service's tasks, or ""."""
+    own = tx.tasks.find(by.service(service.id)) if supervisor_programs.rank_of(service) else ()
+    statuses = (task.status for task in own if tasks.is_wanted(task))
+    return next((item.err for item in statuses if any(hold.holds(item) for hold in _HOLDS)), "")
+
+
+def find_refusal(tx: ReadTx, service: api.Service, since: float) -> str:
+    """Return why the node has refused to start the service's stack since a time, or ""."""
+    own = tx.tasks.find(by.service(service.id)) if supervisor_programs.rank_of(service) else ()
+    statuses = (
+        task.status for task in own if tasks.is_wanted(task) and tasks.created(task) > since
+    )
+    return next(filter(None, map(TaskCondition.STACK_REFUSED.detail, statuses)), "")
+
+
+async def start(tx: ReadTx, request: StartOperationRequest, relay: NodeCallRelay | None) -> None:
+    """Start the stacks that a start or restart needs. Refuse a part of a stopped one."""
+    is_start = request.action in (Deployment.START, Deployment.RESTART)
+    if relay is None or not is_start or request.HasField("spec"):
+        return
+    for node_id, stack in _find_closed(tx, request):
+        with contextlib.suppress(UnimplementedError):  # a node before 0.7.0 holds nothing
+            async with relay.open(
+                node_id, supervisor_programs.START_OPERATION, stack.encode()
+            ) as call:
+                await call.response()
+
+
+def _find_closed(tx: ReadTx, request: StartOperationRequest) -> list[tuple[str, str]]:
+    """Return the node and name of each affected stack whose endpoint does not run."""
+    of_replicas = (task.service_id for task in filter(None, map(tx.tasks.get, request.task_ids)))
+    whole = {*request.stacks, *_stacks(tx, request.all_service_ids)}
+    closed = []
+    for stack in sorted(whole | _stacks(tx, [*request.service_ids, *of_replicas])):
+        for endpoint in tx.services.find(by.name(supervisor_programs.endpoint_name(stack))):
+            hold = describe_hold(tx, endpoint)
+            if hold and not (stack in whole or endpoint.id in request.service_ids):
+                raise FailedPreconditionError(f"a program cannot start alone, because {hold}")
+            is_stopped = stopping.is_stopped(endpoint.spec)
+            if supervisor_programs.rank_of(endpoint) and (hold or is_stopped):
+                node_id = tasks.node_constraint(endpoint.spec.task).partition("==")[2].strip()
+                closed.append((node_id, stack))
+    return closed
+
+
+def _stacks(tx: ReadTx, service_ids: Iterable[str]) -> set[str]:
+    members = filter(None, map(tx.services.get, service_ids))
+    return {stack_history.stack_of(service.spec) for service in members}
