@@ -12,7 +12,7 @@ _PERSONAL = "python3-venv pipx libpam-systemd"
 _SERVERS = "etcd-server redis-server docker.io docker-cli dnsmasq-base ufw firewalld nginx pebble"
 _EXAMPLES = (
     "gunicorn python3-flask python3-rq postgresql alembic python3-psycopg2 restic"
-    " restic-rest-server openssh-server docker-buildx docker-registry python3-pip"
+    " restic-rest-server openssh-server docker-buildx docker-registry python3-pip logrotate"
 )
 MIGRATED_PROGRAMS = (
     "supervisor cron gunicorn celery python3-rq redis-server default-jre-headless php-fpm"

@@ -5,11 +5,9 @@ The tests share one server and run in order.
 
 import pytest
 
-from tests.support.doc_page import DocPage
+from tests.packages.supervisor_site import DAILY, GUIDE, MOVE
 
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.usefixtures("stop_after_a_failure")]
-GUIDE = DocPage("migration/from-supervisord.md")
-MOVE, DAILY = GUIDE.blocks("Replace supervisord")
 TOOLS = "ansible==12.3.0\nsuperlance==2.0.0\n"
 PROGRAMS = """
 [program:web]
@@ -40,7 +38,13 @@ events=TICK_5
 command=/opt/tools/bin/crashmail -a -m root -s "cat >>/srv/mail"
 events=PROCESS_STATE_EXITED
 """
+APP = """
+def app(_, respond):
+    respond("200 OK", [])
+    return []
+"""
 ALL_RUNNING = "[ $(supervisorctl status | grep -c RUNNING) = 7 ]"
+MAIL_AND_LOG = "cat /srv/mail; tail -40 /var/log/supervisor/supervisord.log"
 UNITS = "systemctl is-active supervisor || true; systemctl is-enabled supervisor swarmd || true"
 
 
@@ -81,9 +85,8 @@ def test_failed_move_restores_the_unit(server):
 def test_one_command_moves_the_server(server):
     output = server.check(MOVE)
     assert "warning" not in output
-    assert server.check(UNITS).split() == ["inactive", "disabled", "enabled"]
-    assert server.run("systemctl restart supervisor")[0] == 1
-    server.check(f"apt reinstall supervisor; {DAILY}")
+    assert server.check(UNITS).split() == ["active", "enabled", "enabled"]
+    server.check(DAILY)
     server.wait(ALL_RUNNING, 60)
     assert server.check("pgrep -cx sleep") == "2"
 
@@ -118,7 +121,7 @@ def test_memmon_and_httpok_restart_a_program(server, name, fault):
 def test_crashmail_reports_only_the_crash(server):
     server.check("kill -KILL $(supervisorctl pid workers:mail_1)")
     server.wait("grep 'Process mail_1 in group workers exited unexpectedly' /srv/mail", 60)
-    assert server.check("grep -o Subject: /srv/mail") == "Subject:"
+    assert server.check("grep -o Subject: /srv/mail") == "Subject:", server.check(MAIL_AND_LOG)
 
 
 def test_reboot(cloud, server):
@@ -126,8 +129,28 @@ def test_reboot(cloud, server):
     cloud.power_on(server)
     server.wait(ALL_RUNNING, 60)
     assert "no suitable node" not in server.check("cat /var/log/supervisor/supervisord.log")
-    assert server.check(UNITS).split() == ["inactive", "disabled", "enabled"]
-    assert server.check("grep -o Subject: /srv/mail") == "Subject:"
+    assert server.check(UNITS).split() == ["active", "enabled", "enabled"]
+    assert server.check("grep -o Subject: /srv/mail") == "Subject:", server.check(MAIL_AND_LOG)
+
+
+def test_keys_of_the_guide(server):
+    (section,) = GUIDE.blocks("Add health checks")
+    server.check(
+        "mkdir -p /srv/app/venv/bin; apt install gunicorn; ln -s /bin/gunicorn /srv/app/venv/bin"
+    )
+    (server.tree / "srv/app/app.py").write_text(APP)
+    file = server.tree / "etc/supervisor/conf.d/app.conf"
+    file.write_text(section.replace("80%(", "90%("))  # `web` has port 8000
+    server.check("swarmd deploy /etc/supervisor/supervisord.conf")
+    server.check("""
+        swarmd restart app &
+        while kill -0 $!; do
+          curl -fs localhost:9000/up || curl -fs localhost:9001/up; sleep 0.1
+        done
+        wait $!
+    """)
+    file.unlink()
+    server.check("supervisorctl update")
 
 
 def test_one_command_goes_back(server):
@@ -137,7 +160,7 @@ def test_one_command_goes_back(server):
     assert server.check("pgrep -cx sleep; swarmctl service ls -q") == "2"
 
 
-def test_stopped_unit_is_disabled_too(server):
+def test_stopped_unit_is_moved_too(server):
     server.check(f"systemctl stop supervisor; {MOVE}")
     server.wait(ALL_RUNNING, 60)
-    assert server.check(UNITS).split()[:2] == ["inactive", "disabled"]
+    assert server.check(UNITS).split()[:2] == ["active", "enabled"]
