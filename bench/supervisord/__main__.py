@@ -22,6 +22,7 @@ from bench.supervisord.health import compare_health
 from bench.supervisord.idle import compare_idle
 from bench.supervisord.managers import Manager, running_supervisord, running_swarmd
 from bench.supervisord.memory import compare_memory
+from bench.supervisord.priorities import compare_priorities
 from bench.supervisord.status import compare_status
 from swarmd.system.libc import LIBC
 from tests.support.namespaces import CLONE_NEWNET
@@ -48,8 +49,10 @@ route add default dev lan0
 @click.option("--status", is_flag=True, help="Measure only the status of 20 and 200 programs.")
 @click.option("--endpoint", is_flag=True, help="Measure only supervisorctl against swarmd.")
 @click.option("--memory", is_flag=True, help="Measure only the idle memory.")
+@click.option("--priorities", is_flag=True, help="Measure only the cost of `priority`.")
 def main(
     *,
+    priorities: bool,
     memory: bool,
     endpoint: bool,
     status: bool,
@@ -69,6 +72,9 @@ def main(
     # Raising supervisord's minfds instead would slow down each of its forks.
     _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
+    if priorities:
+        compare_priorities()
+        return
     if status or endpoint:
         (compare_status if status else compare_endpoint)(rounds)
         return
@@ -78,6 +84,12 @@ def main(
             raise click.UsageError("--health and --memory require root")
         (partial(compare_health, rounds, scale) if health else compare_memory)()
         return
+    _compare_cases(rounds, scale, only, sandbox=sandbox, overlay=overlay)
+
+
+def _compare_cases(
+    rounds: int, scale: int, only: Collection[str], *, sandbox: bool, overlay: bool
+) -> None:
     swarmd: Callable[[], contextlib.AbstractContextManager[Manager]] = partial(
         running_swarmd, sandbox=sandbox, networks=overlay
     )
