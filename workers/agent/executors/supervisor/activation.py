@@ -76,7 +76,7 @@ def _follow_release_link(path: str, settings: ProgramSettings) -> str:
     owner = Path(path).parent.stat().st_uid
     real_path = trusted_paths.resolve(path, owner=owner)
     if Path(real_path).parent.stat().st_uid != owner:  # the link has just changed
-        raise trusted_paths.UnsafePathError(errno.EPERM, "it leads to another user's directory")
+        raise trusted_paths.UnsafePathError(errno.EPERM, "it points to another user's directory")
     return real_path
 
 
