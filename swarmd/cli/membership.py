@@ -16,8 +16,9 @@ import grpc
 from swarmd import api
 from swarmd.api.conditions import NodeCondition
 from swarmd.api.protos.control_pb2_grpc import ControlStub
+from swarmd.api.protos.maintenance_pb2 import Holding
 from swarmd.api.scheduling import pairs
-from swarmd.cli import preflight
+from swarmd.cli import local_holdings, preflight
 from swarmd.cli import supervisord as sv
 from swarmd.cli.containers import clean_up_containers, remove_networks
 from swarmd.cli.join_settings import JoinSettings
@@ -31,14 +32,16 @@ from swarmd.cli.lifecycle import (
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.cli.options import environment, node_config, node_options, source_warnings
+from swarmd.cli.systemd import UNIT, find_unit
 from swarmd.cli.time_limits import shutdown_deadline, timeout_option
 from swarmd.concurrency import time_limit
 from swarmd.config import NodeConfig
+from swarmd.ctl.output.table import printable_text
 from swarmd.errors import CorruptStateError, InvalidArgumentError, SwarmError, UnavailableError
 from swarmd.launcher import python_command
+from swarmd.rpc import holdings
 from swarmd.rpc.channel import dial_control, fetch_identity
 from swarmd.rpc.updates import update_object
-from swarmd.rpc.uploads import check_demotion
 from swarmd.security import join_tokens
 from swarmd.security.certificates import BadCertificateError, parse_chain, parse_identity
 from swarmd.security.identity import MANAGER, WORKER, Identity
@@ -156,6 +159,7 @@ def _switch_cluster(config: NodeConfig, member: Identity, timeout: float) -> Non
         _enroll(replace(config, state_dir=staging.root), timeout)
         if (enrolled := membership(staging)) and enrolled.role == MANAGER:
             preflight.check_listeners(config, report, manager=True)
+        _check_holdings(state_dir, member, force=True)
         _demote_if_needed(state_dir, member, time.monotonic() + timeout, force=True)
         _leave(state_dir, member, shutdown_deadline(timeout), force=True)
         JoinSettings.from_config(config).save(state_dir)
@@ -188,20 +192,23 @@ def _enroll(config: NodeConfig, timeout: float) -> None:
     "--force",
     "-f",
     is_flag=True,
-    help="Leave even if this destroys the cluster, or if demotion or container removal fails.",
+    help="Leave even if this abandons data or destroys the cluster, or if a step fails.",
 )
 @timeout_option(60, "the node has stopped")
 def leave(config: Path | None, state_dir: Path, force: bool, timeout: float) -> None:  # noqa: ARG001
     """Leave the cluster: stop the node and its tasks, and delete its cluster state.
 
-    The next start creates a new cluster or joins another one.
+    The command fails if this server has the only copy of some data. To move that data and leave in
+    one step, use `swarmctl node retire`. The next start creates a new cluster or joins another one.
     """
     directory = StateDir(state_dir)
     member = membership(directory)
     if member is None and not directory.cluster_state_paths():
         raise click.ClickException("this node is not in a cluster")
-    deadline = time.monotonic() + timeout
     is_copy = NodeCondition.CLONE.is_text(NodeReport.read(directory).refused)
+    if member and not is_copy:
+        _check_holdings(directory, member, force=force)
+    deadline = time.monotonic() + timeout
     try:
         member = _demote_if_needed(directory, member, deadline, force=force)
         _leave(directory, member, shutdown_deadline(timeout), force=force)
@@ -215,6 +222,32 @@ def leave(config: Path | None, state_dir: Path, force: bool, timeout: float) -> 
         click.echo("the original host still runs this node: do not remove it from the cluster")
     elif member.role != MANAGER:
         click.echo(f"its managers list it as Down until `swarmctl node remove {member.node_id}`")
+    if (unit := find_unit(directory)) and unit.enabled:
+        click.echo(
+            "this host creates a new cluster at its next boot: to prevent that, run"
+            f" `{unit.command} disable {UNIT.removesuffix('.service')}`"
+        )
+
+
+def _check_holdings(state_dir: StateDir, member: Identity, *, force: bool) -> None:
+    """Name what exists only on this server, and refuse to abandon data without `force`."""
+    if not force and member.role == MANAGER and not _has_other_managers(state_dir):
+        return  # `_leave` refuses to end the whole cluster.
+    found = [
+        holding
+        for holding in local_holdings.read(state_dir, member.node_id)
+        if holding.kind != Holding.QUORUM and (force or holding.kind != Holding.UPLOAD)
+    ]
+    if not force and any(holding.kind in holdings.DATA for holding in found):
+        listed = holdings.describe("cannot leave, because only this server has", found)
+        raise click.ClickException(
+            f"{printable_text(listed)}\nTo move the data directories and leave, run `swarmctl node"
+            f" retire {member.node_id}` on a manager. To leave anyway, use --force: the files stay"
+            " on this host, but the cluster loses them"
+        )
+    if found:
+        heading = "Warning: the cluster loses what only this server has"
+        click.echo(printable_text(holdings.describe(heading, found, is_lost=True)), err=True)
 
 
 def _demote_if_needed(
@@ -340,7 +373,7 @@ async def _request_demotion(path: Path, node_id: str, *, force: bool) -> None:
             return await getattr(control, method)(message)
 
         if not force:
-            await check_demotion(channel, node_id)
+            await holdings.check_demotion(channel, node_id)
         node = (await control.GetNode(api.GetNodeRequest(node_id=node_id))).node
         request = api.UpdateNodeRequest(spec=node.spec)
         request.spec.desired_role = api.NodeRole.WORKER

@@ -15,6 +15,8 @@ REFRESH_LABEL: Final = "swarmd.roll.refreshed"
 REFRESH_SECONDS: Final = 20.0
 RESUME_SECONDS: Final = 24 * 3600.0
 """After this time, the finished nodes are outdated, as when the next monthly roll starts."""
+RETIREMENT: Final = "retire"
+"""The digest of `swarmctl node retire`. It shares the position, so that it excludes a roll."""
 
 
 class Step(StrEnum):
@@ -23,6 +25,8 @@ class Step(StrEnum):
     UPDATE = "update"
     RESTART = "restart"
     RECOVER = "recover"
+    LEAVE = "leave"
+    """A retirement has moved everything, and the host may already have left."""
 
 
 @dataclass(slots=True)

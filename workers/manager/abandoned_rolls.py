@@ -23,6 +23,7 @@ class UnfinishedRoll(NamedTuple):
     description: str
     holds_node: bool
     """Whether a node is still marked as rebooting, which keeps replicas away from it or on it."""
+    command: str = "swarmctl node roll"
 
 
 def find(tx: ReadTx) -> UnfinishedRoll | None:
@@ -33,13 +34,21 @@ def find(tx: ReadTx) -> UnfinishedRoll | None:
     return None
 
 
-def _describe(tx: ReadTx, resource: api.Resource, position: Position) -> UnfinishedRoll:
+def _describe(tx: ReadTx, resource: api.Resource, position: Position) -> UnfinishedRoll | None:
     abandoned_at = times.seconds(resource.meta.updated_at)
     if position.holder:
         is_refreshed = rolls.REFRESH_LABEL in resource.annotations.labels
         abandoned_at += _SILENT_SECONDS if is_refreshed else _OLDER_CLIENT_SECONDS
     text = f"a roll has stopped after {counted(len(position.finished), 'node')}"
     node = tx.nodes.get(position.node_id)
+    if position.digest == rolls.RETIREMENT:
+        if node is None or not (nodes.is_drained(node) or position.step == rolls.Step.LEAVE):
+            return None  # It has finished, has not begun, or the operator has activated the node.
+        name = node.description.hostname or node.id
+        text = f"the retirement of {name} has stopped"
+        return UnfinishedRoll(
+            position.id, abandoned_at, text, False, f"swarmctl node retire {name}"
+        )
     if node is not None:
         name, state = node.description.hostname or node.id, "unfinished"
         if nodes.is_rebooting(node):

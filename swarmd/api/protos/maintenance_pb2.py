@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from swarmd.api.protos import plugin_pb2 as swarmd_dot_api_dot_protos_dot_plugin__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#swarmd/api/protos/maintenance.proto\x12\tswarmd.v1\x1a\x1eswarmd/api/protos/plugin.proto\"\'\n\x13ReplaceTasksRequest\x12\x10\n\x08task_ids\x18\x01 \x03(\t\"\x16\n\x14ReplaceTasksResponse\"\x84\x02\n\nTaskChange\x12,\n\x06\x61\x63tion\x18\x01 \x01(\x0e\x32\x1c.swarmd.v1.TaskChange.Action\x12\x12\n\nservice_id\x18\x02 \x01(\t\x12\x14\n\x0cservice_name\x18\x03 \x01(\t\x12\x0c\n\x04slot\x18\x04 \x01(\x04\x12\x0f\n\x07task_id\x18\x05 \x01(\t\x12\x14\n\x0c\x66rom_node_id\x18\x06 \x01(\t\x12\x12\n\nto_node_id\x18\x07 \x01(\t\x12\x0e\n\x06reason\x18\x08 \x01(\t\"E\n\x06\x41\x63tion\x12\x0b\n\x07UNKNOWN\x10\x00\x12\x08\n\x04MOVE\x10\x01\x12\t\n\x05START\x10\x02\x12\x08\n\x04STOP\x10\x03\x12\x0f\n\x0bUNAVAILABLE\x10\x04\"8\n\x10RebalanceRequest\x12\x13\n\x0bservice_ids\x18\x01 \x03(\t\x12\x0f\n\x07\x64ry_run\x18\x02 \x01(\x08\"\xa5\x01\n\x11RebalanceResponse\x12$\n\x05moves\x18\x01 \x03(\x0b\x32\x15.swarmd.v1.TaskChange\x12:\n\x07skipped\x18\x02 \x03(\x0b\x32).swarmd.v1.RebalanceResponse.SkippedEntry\x1a.\n\x0cSkippedEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xbb\x01\n\x0bPlanRequest\x12\x18\n\x10\x64rained_node_ids\x18\x01 \x03(\t\x12\x15\n\rlost_node_ids\x18\x02 \x03(\t\x12\x36\n\x08replicas\x18\x03 \x03(\x0b\x32$.swarmd.v1.PlanRequest.ReplicasEntry\x12\x12\n\nkeeps_data\x18\x04 \x01(\x08\x1a/\n\rReplicasEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"\xb8\x01\n\x0cPlanResponse\x12&\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x15.swarmd.v1.TaskChange\x12\x14\n\x0closes_quorum\x18\x02 \x01(\x08\x12\x32\n\x08\x61\x66\x66\x65\x63ted\x18\x03 \x03(\x0b\x32 .swarmd.v1.PlanResponse.Affected\x1a\x36\n\x08\x41\x66\x66\x65\x63ted\x12\x14\n\x0cservice_name\x18\x01 \x01(\t\x12\x14\n\x0c\x64\x65pendencies\x18\x02 \x03(\t\"7\n\x10PairNodesRequest\x12\x10\n\x08\x66irst_id\x18\x01 \x01(\t\x12\x11\n\tsecond_id\x18\x02 \x01(\t\"\x13\n\x11PairNodesResponse\"s\n\x0fTransferRequest\x12\x13\n\x0bnetwork_ids\x18\x01 \x03(\t\x12\x12\n\nto_engines\x18\x02 \x01(\x08\x12\x17\n\x0fvacated_node_id\x18\x03 \x01(\t\x12\x0f\n\x07\x64ry_run\x18\x04 \x01(\x08\x12\r\n\x05\x66orce\x18\x05 \x01(\x08\"I\n\x10TransferResponse\x12&\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x15.swarmd.v1.TaskChange\x12\r\n\x05risks\x18\x02 \x03(\t2\xd5\x03\n\x0bMaintenance\x12\x64\n\x0cReplaceTasks\x12\x1e.swarmd.v1.ReplaceTasksRequest\x1a\x1f.swarmd.v1.ReplaceTasksResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12[\n\tRebalance\x12\x1b.swarmd.v1.RebalanceRequest\x1a\x1c.swarmd.v1.RebalanceResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12L\n\x04Plan\x12\x16.swarmd.v1.PlanRequest\x1a\x17.swarmd.v1.PlanResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12[\n\tPairNodes\x12\x1b.swarmd.v1.PairNodesRequest\x1a\x1c.swarmd.v1.PairNodesResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12X\n\x08Transfer\x12\x1a.swarmd.v1.TransferRequest\x1a\x1b.swarmd.v1.TransferResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#swarmd/api/protos/maintenance.proto\x12\tswarmd.v1\x1a\x1eswarmd/api/protos/plugin.proto\"\'\n\x13ReplaceTasksRequest\x12\x10\n\x08task_ids\x18\x01 \x03(\t\"\x16\n\x14ReplaceTasksResponse\"\x84\x02\n\nTaskChange\x12,\n\x06\x61\x63tion\x18\x01 \x01(\x0e\x32\x1c.swarmd.v1.TaskChange.Action\x12\x12\n\nservice_id\x18\x02 \x01(\t\x12\x14\n\x0cservice_name\x18\x03 \x01(\t\x12\x0c\n\x04slot\x18\x04 \x01(\x04\x12\x0f\n\x07task_id\x18\x05 \x01(\t\x12\x14\n\x0c\x66rom_node_id\x18\x06 \x01(\t\x12\x12\n\nto_node_id\x18\x07 \x01(\t\x12\x0e\n\x06reason\x18\x08 \x01(\t\"E\n\x06\x41\x63tion\x12\x0b\n\x07UNKNOWN\x10\x00\x12\x08\n\x04MOVE\x10\x01\x12\t\n\x05START\x10\x02\x12\x08\n\x04STOP\x10\x03\x12\x0f\n\x0bUNAVAILABLE\x10\x04\"8\n\x10RebalanceRequest\x12\x13\n\x0bservice_ids\x18\x01 \x03(\t\x12\x0f\n\x07\x64ry_run\x18\x02 \x01(\x08\"\xa5\x01\n\x11RebalanceResponse\x12$\n\x05moves\x18\x01 \x03(\x0b\x32\x15.swarmd.v1.TaskChange\x12:\n\x07skipped\x18\x02 \x03(\x0b\x32).swarmd.v1.RebalanceResponse.SkippedEntry\x1a.\n\x0cSkippedEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xae\x02\n\x0bPlanRequest\x12\x18\n\x10\x64rained_node_ids\x18\x01 \x03(\t\x12\x15\n\rlost_node_ids\x18\x02 \x03(\t\x12\x36\n\x08replicas\x18\x03 \x03(\x0b\x32$.swarmd.v1.PlanRequest.ReplicasEntry\x12\x12\n\nkeeps_data\x18\x04 \x01(\x08\x12=\n\x0c\x64\x61ta_targets\x18\x05 \x03(\x0b\x32\'.swarmd.v1.PlanRequest.DataTargetsEntry\x1a/\n\rReplicasEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\x1a\x32\n\x10\x44\x61taTargetsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xb8\x01\n\x0cPlanResponse\x12&\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x15.swarmd.v1.TaskChange\x12\x14\n\x0closes_quorum\x18\x02 \x01(\x08\x12\x32\n\x08\x61\x66\x66\x65\x63ted\x18\x03 \x03(\x0b\x32 .swarmd.v1.PlanResponse.Affected\x1a\x36\n\x08\x41\x66\x66\x65\x63ted\x12\x14\n\x0cservice_name\x18\x01 \x01(\t\x12\x14\n\x0c\x64\x65pendencies\x18\x02 \x03(\t\"&\n\x13ListHoldingsRequest\x12\x0f\n\x07node_id\x18\x01 \x01(\t\"<\n\x14ListHoldingsResponse\x12$\n\x08holdings\x18\x01 \x03(\x0b\x32\x12.swarmd.v1.Holding\"\x98\x02\n\x07Holding\x12%\n\x04kind\x18\x01 \x01(\x0e\x32\x17.swarmd.v1.Holding.Kind\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x13\n\x0b\x64\x65scription\x18\x03 \x01(\t\x12\x0e\n\x06remedy\x18\x04 \x01(\t\x12\x10\n\x08recovery\x18\x05 \x01(\t\x12\x0e\n\x06\x62locks\x18\x06 \x01(\x08\x12\x11\n\ttarget_id\x18\x07 \x01(\t\"~\n\x04Kind\x12\x0b\n\x07UNKNOWN\x10\x00\x12\x12\n\x0e\x44\x41TA_DIRECTORY\x10\x01\x12\x0e\n\nLOCAL_DATA\x10\x02\x12\x0f\n\x0bUNUSED_DATA\x10\x03\x12\n\n\x06UPLOAD\x10\x04\x12\x0b\n\x07PROGRAM\x10\x05\x12\x0f\n\x0bSUPERVISORD\x10\x06\x12\n\n\x06QUORUM\x10\x07\"7\n\x10PairNodesRequest\x12\x10\n\x08\x66irst_id\x18\x01 \x01(\t\x12\x11\n\tsecond_id\x18\x02 \x01(\t\"\x13\n\x11PairNodesResponse\"s\n\x0fTransferRequest\x12\x13\n\x0bnetwork_ids\x18\x01 \x03(\t\x12\x12\n\nto_engines\x18\x02 \x01(\x08\x12\x17\n\x0fvacated_node_id\x18\x03 \x01(\t\x12\x0f\n\x07\x64ry_run\x18\x04 \x01(\x08\x12\r\n\x05\x66orce\x18\x05 \x01(\x08\"I\n\x10TransferResponse\x12&\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x15.swarmd.v1.TaskChange\x12\r\n\x05risks\x18\x02 \x03(\t2\xc9\x04\n\x0bMaintenance\x12\x64\n\x0cReplaceTasks\x12\x1e.swarmd.v1.ReplaceTasksRequest\x1a\x1f.swarmd.v1.ReplaceTasksResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12[\n\tRebalance\x12\x1b.swarmd.v1.RebalanceRequest\x1a\x1c.swarmd.v1.RebalanceResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12L\n\x04Plan\x12\x16.swarmd.v1.PlanRequest\x1a\x17.swarmd.v1.PlanResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12r\n\x0cListHoldings\x12\x1e.swarmd.v1.ListHoldingsRequest\x1a\x1f.swarmd.v1.ListHoldingsResponse\"!\xda\xe4\x19\x1d\n\rswarm-manager\n\x0cswarm-worker\x12[\n\tPairNodes\x12\x1b.swarmd.v1.PairNodesRequest\x1a\x1c.swarmd.v1.PairNodesResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12X\n\x08Transfer\x12\x1a.swarmd.v1.TransferRequest\x1a\x1b.swarmd.v1.TransferResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,12 +36,16 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_REBALANCERESPONSE_SKIPPEDENTRY']._serialized_options = b'8\001'
   _globals['_PLANREQUEST_REPLICASENTRY']._loaded_options = None
   _globals['_PLANREQUEST_REPLICASENTRY']._serialized_options = b'8\001'
+  _globals['_PLANREQUEST_DATATARGETSENTRY']._loaded_options = None
+  _globals['_PLANREQUEST_DATATARGETSENTRY']._serialized_options = b'8\001'
   _globals['_MAINTENANCE'].methods_by_name['ReplaceTasks']._loaded_options = None
   _globals['_MAINTENANCE'].methods_by_name['ReplaceTasks']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
   _globals['_MAINTENANCE'].methods_by_name['Rebalance']._loaded_options = None
   _globals['_MAINTENANCE'].methods_by_name['Rebalance']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
   _globals['_MAINTENANCE'].methods_by_name['Plan']._loaded_options = None
   _globals['_MAINTENANCE'].methods_by_name['Plan']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
+  _globals['_MAINTENANCE'].methods_by_name['ListHoldings']._loaded_options = None
+  _globals['_MAINTENANCE'].methods_by_name['ListHoldings']._serialized_options = b'\332\344\031\035\n\rswarm-manager\n\014swarm-worker'
   _globals['_MAINTENANCE'].methods_by_name['PairNodes']._loaded_options = None
   _globals['_MAINTENANCE'].methods_by_name['PairNodes']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
   _globals['_MAINTENANCE'].methods_by_name['Transfer']._loaded_options = None
@@ -61,21 +65,31 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_REBALANCERESPONSE_SKIPPEDENTRY']._serialized_start=588
   _globals['_REBALANCERESPONSE_SKIPPEDENTRY']._serialized_end=634
   _globals['_PLANREQUEST']._serialized_start=637
-  _globals['_PLANREQUEST']._serialized_end=824
-  _globals['_PLANREQUEST_REPLICASENTRY']._serialized_start=777
-  _globals['_PLANREQUEST_REPLICASENTRY']._serialized_end=824
-  _globals['_PLANRESPONSE']._serialized_start=827
-  _globals['_PLANRESPONSE']._serialized_end=1011
-  _globals['_PLANRESPONSE_AFFECTED']._serialized_start=957
-  _globals['_PLANRESPONSE_AFFECTED']._serialized_end=1011
-  _globals['_PAIRNODESREQUEST']._serialized_start=1013
-  _globals['_PAIRNODESREQUEST']._serialized_end=1068
-  _globals['_PAIRNODESRESPONSE']._serialized_start=1070
-  _globals['_PAIRNODESRESPONSE']._serialized_end=1089
-  _globals['_TRANSFERREQUEST']._serialized_start=1091
-  _globals['_TRANSFERREQUEST']._serialized_end=1206
-  _globals['_TRANSFERRESPONSE']._serialized_start=1208
-  _globals['_TRANSFERRESPONSE']._serialized_end=1281
-  _globals['_MAINTENANCE']._serialized_start=1284
-  _globals['_MAINTENANCE']._serialized_end=1753
+  _globals['_PLANREQUEST']._serialized_end=939
+  _globals['_PLANREQUEST_REPLICASENTRY']._serialized_start=840
+  _globals['_PLANREQUEST_REPLICASENTRY']._serialized_end=887
+  _globals['_PLANREQUEST_DATATARGETSENTRY']._serialized_start=889
+  _globals['_PLANREQUEST_DATATARGETSENTRY']._serialized_end=939
+  _globals['_PLANRESPONSE']._serialized_start=942
+  _globals['_PLANRESPONSE']._serialized_end=1126
+  _globals['_PLANRESPONSE_AFFECTED']._serialized_start=1072
+  _globals['_PLANRESPONSE_AFFECTED']._serialized_end=1126
+  _globals['_LISTHOLDINGSREQUEST']._serialized_start=1128
+  _globals['_LISTHOLDINGSREQUEST']._serialized_end=1166
+  _globals['_LISTHOLDINGSRESPONSE']._serialized_start=1168
+  _globals['_LISTHOLDINGSRESPONSE']._serialized_end=1228
+  _globals['_HOLDING']._serialized_start=1231
+  _globals['_HOLDING']._serialized_end=1511
+  _globals['_HOLDING_KIND']._serialized_start=1385
+  _globals['_HOLDING_KIND']._serialized_end=1511
+  _globals['_PAIRNODESREQUEST']._serialized_start=1513
+  _globals['_PAIRNODESREQUEST']._serialized_end=1568
+  _globals['_PAIRNODESRESPONSE']._serialized_start=1570
+  _globals['_PAIRNODESRESPONSE']._serialized_end=1589
+  _globals['_TRANSFERREQUEST']._serialized_start=1591
+  _globals['_TRANSFERREQUEST']._serialized_end=1706
+  _globals['_TRANSFERRESPONSE']._serialized_start=1708
+  _globals['_TRANSFERRESPONSE']._serialized_end=1781
+  _globals['_MAINTENANCE']._serialized_start=1784
+  _globals['_MAINTENANCE']._serialized_end=2369
 # @@protoc_insertion_point(module_scope)

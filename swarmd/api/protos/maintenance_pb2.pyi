@@ -220,10 +220,31 @@ class PlanRequest(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class DataTargetsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     DRAINED_NODE_IDS_FIELD_NUMBER: _builtins.int
     LOST_NODE_IDS_FIELD_NUMBER: _builtins.int
     REPLICAS_FIELD_NUMBER: _builtins.int
     KEEPS_DATA_FIELD_NUMBER: _builtins.int
+    DATA_TARGETS_FIELD_NUMBER: _builtins.int
     keeps_data: _builtins.bool
     """Replicas with local data wait for the drained nodes, as in a roll's reboot."""
     @_builtins.property
@@ -234,6 +255,10 @@ class PlanRequest(_message.Message):
     def replicas(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
         """New replica counts, by service ID."""
 
+    @_builtins.property
+    def data_targets(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The IDs of the nodes to which data directories move first, by the directory's name."""
+
     def __init__(
         self,
         *,
@@ -241,10 +266,11 @@ class PlanRequest(_message.Message):
         lost_node_ids: _abc.Iterable[_builtins.str] | None = ...,
         replicas: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         keeps_data: _builtins.bool = ...,
+        data_targets: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["drained_node_ids", b"drained_node_ids", "keeps_data", b"keeps_data", "lost_node_ids", b"lost_node_ids", "replicas", b"replicas"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data_targets", b"data_targets", "drained_node_ids", b"drained_node_ids", "keeps_data", b"keeps_data", "lost_node_ids", b"lost_node_ids", "replicas", b"replicas"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -300,6 +326,120 @@ class PlanResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PlanResponse: _TypeAlias = PlanResponse  # noqa: Y015
+
+@_typing.final
+class ListHoldingsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_ID_FIELD_NUMBER: _builtins.int
+    node_id: _builtins.str
+    def __init__(
+        self,
+        *,
+        node_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["node_id", b"node_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListHoldingsRequest: _TypeAlias = ListHoldingsRequest  # noqa: Y015
+
+@_typing.final
+class ListHoldingsResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    HOLDINGS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def holdings(self) -> _containers.RepeatedCompositeFieldContainer[Global___Holding]: ...
+    def __init__(
+        self,
+        *,
+        holdings: _abc.Iterable[Global___Holding] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["holdings", b"holdings"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListHoldingsResponse: _TypeAlias = ListHoldingsResponse  # noqa: Y015
+
+@_typing.final
+class Holding(_message.Message):
+    """Something that exists only on one node."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    class _Kind:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _KindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[Holding._Kind.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        UNKNOWN: Holding._Kind.ValueType  # 0
+        DATA_DIRECTORY: Holding._Kind.ValueType  # 1
+        LOCAL_DATA: Holding._Kind.ValueType  # 2
+        """A volume, bind mount, writable path or state directory that a replica uses."""
+        UNUSED_DATA: Holding._Kind.ValueType  # 3
+        """The same, of a job or of a replica that has stopped, moved or been removed."""
+        UPLOAD: Holding._Kind.ValueType  # 4
+        PROGRAM: Holding._Kind.ValueType  # 5
+        """A service that a pin or a constraint ties to the node."""
+        SUPERVISORD: Holding._Kind.ValueType  # 6
+        QUORUM: Holding._Kind.ValueType  # 7
+
+    class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
+    UNKNOWN: Holding.Kind.ValueType  # 0
+    DATA_DIRECTORY: Holding.Kind.ValueType  # 1
+    LOCAL_DATA: Holding.Kind.ValueType  # 2
+    """A volume, bind mount, writable path or state directory that a replica uses."""
+    UNUSED_DATA: Holding.Kind.ValueType  # 3
+    """The same, of a job or of a replica that has stopped, moved or been removed."""
+    UPLOAD: Holding.Kind.ValueType  # 4
+    PROGRAM: Holding.Kind.ValueType  # 5
+    """A service that a pin or a constraint ties to the node."""
+    SUPERVISORD: Holding.Kind.ValueType  # 6
+    QUORUM: Holding.Kind.ValueType  # 7
+
+    KIND_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    DESCRIPTION_FIELD_NUMBER: _builtins.int
+    REMEDY_FIELD_NUMBER: _builtins.int
+    RECOVERY_FIELD_NUMBER: _builtins.int
+    BLOCKS_FIELD_NUMBER: _builtins.int
+    TARGET_ID_FIELD_NUMBER: _builtins.int
+    kind: Global___Holding.Kind.ValueType
+    name: _builtins.str
+    """The replica, service, stack or upload."""
+    description: _builtins.str
+    remedy: _builtins.str
+    """How to move it while the node runs."""
+    recovery: _builtins.str
+    """How to continue if the node is lost."""
+    blocks: _builtins.bool
+    """Whether a running node cannot be retired until the operator has applied the remedy."""
+    target_id: _builtins.str
+    """The node to which a data directory can move."""
+    def __init__(
+        self,
+        *,
+        kind: Global___Holding.Kind.ValueType = ...,
+        name: _builtins.str = ...,
+        description: _builtins.str = ...,
+        remedy: _builtins.str = ...,
+        recovery: _builtins.str = ...,
+        blocks: _builtins.bool = ...,
+        target_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocks", b"blocks", "description", b"description", "kind", b"kind", "name", b"name", "recovery", b"recovery", "remedy", b"remedy", "target_id", b"target_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Holding: _TypeAlias = Holding  # noqa: Y015
 
 @_typing.final
 class PairNodesRequest(_message.Message):

@@ -49,6 +49,11 @@ class MaintenanceStub:
                 request_serializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.PlanRequest.SerializeToString,
                 response_deserializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.PlanResponse.FromString,
                 _registered_method=True)
+        self.ListHoldings = channel.unary_unary(
+                '/swarmd.v1.Maintenance/ListHoldings',
+                request_serializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.ListHoldingsRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.ListHoldingsResponse.FromString,
+                _registered_method=True)
         self.PairNodes = channel.unary_unary(
                 '/swarmd.v1.Maintenance/PairNodes',
                 request_serializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.PairNodesRequest.SerializeToString,
@@ -88,6 +93,13 @@ class MaintenanceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListHoldings(self, request, context):
+        """Lists what exists only on one node, apart from uploads. A worker can ask only about itself.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def PairNodes(self, request, context):
         """Declares that a Docker Engine and a swarmd node share a host. Returns FAILED_PRECONDITION if the
         nodes are of the same kind, or one has another partner.
@@ -120,6 +132,11 @@ def add_MaintenanceServicer_to_server(servicer, server):
                     servicer.Plan,
                     request_deserializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.PlanRequest.FromString,
                     response_serializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.PlanResponse.SerializeToString,
+            ),
+            'ListHoldings': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListHoldings,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.ListHoldingsRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_maintenance__pb2.ListHoldingsResponse.SerializeToString,
             ),
             'PairNodes': grpc.unary_unary_rpc_method_handler(
                     servicer.PairNodes,
@@ -213,6 +230,33 @@ class Maintenance:
             '/swarmd.v1.Maintenance/Plan',
             swarmd_dot_api_dot_protos_dot_maintenance__pb2.PlanRequest.SerializeToString,
             swarmd_dot_api_dot_protos_dot_maintenance__pb2.PlanResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListHoldings(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/swarmd.v1.Maintenance/ListHoldings',
+            swarmd_dot_api_dot_protos_dot_maintenance__pb2.ListHoldingsRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_maintenance__pb2.ListHoldingsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -41,6 +41,8 @@ class MaintenanceStub:
     """Requests the fewest moves that spread services evenly. Returns NOT_FOUND for an unknown service."""
     Plan: _grpc.UnaryUnaryMultiCallable[_maintenance_pb2.PlanRequest, _maintenance_pb2.PlanResponse]
     """Runs the scheduler on a modified copy of the cluster. Changes nothing."""
+    ListHoldings: _grpc.UnaryUnaryMultiCallable[_maintenance_pb2.ListHoldingsRequest, _maintenance_pb2.ListHoldingsResponse]
+    """Lists what exists only on one node, apart from uploads. A worker can ask only about itself."""
     PairNodes: _grpc.UnaryUnaryMultiCallable[_maintenance_pb2.PairNodesRequest, _maintenance_pb2.PairNodesResponse]
     """Declares that a Docker Engine and a swarmd node share a host. Returns FAILED_PRECONDITION if the
     nodes are of the same kind, or one has another partner.
@@ -61,6 +63,8 @@ class MaintenanceAsyncStub(MaintenanceStub):
     """Requests the fewest moves that spread services evenly. Returns NOT_FOUND for an unknown service."""
     Plan: _aio.UnaryUnaryMultiCallable[_maintenance_pb2.PlanRequest, _maintenance_pb2.PlanResponse]  # type: ignore[assignment]
     """Runs the scheduler on a modified copy of the cluster. Changes nothing."""
+    ListHoldings: _aio.UnaryUnaryMultiCallable[_maintenance_pb2.ListHoldingsRequest, _maintenance_pb2.ListHoldingsResponse]  # type: ignore[assignment]
+    """Lists what exists only on one node, apart from uploads. A worker can ask only about itself."""
     PairNodes: _aio.UnaryUnaryMultiCallable[_maintenance_pb2.PairNodesRequest, _maintenance_pb2.PairNodesResponse]  # type: ignore[assignment]
     """Declares that a Docker Engine and a swarmd node share a host. Returns FAILED_PRECONDITION if the
     nodes are of the same kind, or one has another partner.
@@ -96,6 +100,14 @@ class MaintenanceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_maintenance_pb2.PlanResponse, _abc.Awaitable[_maintenance_pb2.PlanResponse]]:
         """Runs the scheduler on a modified copy of the cluster. Changes nothing."""
+
+    @_abc_1.abstractmethod
+    def ListHoldings(
+        self,
+        request: _maintenance_pb2.ListHoldingsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_maintenance_pb2.ListHoldingsResponse, _abc.Awaitable[_maintenance_pb2.ListHoldingsResponse]]:
+        """Lists what exists only on one node, apart from uploads. A worker can ask only about itself."""
 
     @_abc_1.abstractmethod
     def PairNodes(

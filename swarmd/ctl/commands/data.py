@@ -1,7 +1,5 @@
 """The `swarmctl data` commands."""
 
-import asyncio
-import time
 from typing import Any, Final
 
 import click
@@ -11,7 +9,6 @@ from swarmd.api import times
 from swarmd.api.protos.data_pb2 import (
     DataDirectory,
     DataMove,
-    GetDataMoveRequest,
     ListDataRequest,
     MoveDataRequest,
     RemoveDataRequest,
@@ -20,10 +17,10 @@ from swarmd.api.runtime import replica_data
 from swarmd.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.older_releases import call_or_explain
-from swarmd.ctl.client.reconnection import wait_for_manager
 from swarmd.ctl.client.resolve import resolve
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import format_short_age, format_size
+from swarmd.ctl.rollout import data_moves
 from swarmd.errors import FailedPreconditionError
 
 _COLUMNS: Final = {
@@ -40,8 +37,6 @@ _COLUMNS: Final = {
 }
 _DEFAULT_COLUMNS: Final = ("Replica", "Node", "Size", "State", "LastUsed", "Error")
 _UNSUPPORTED: Final = "the manager does not support this command: upgrade all managers to 0.5.0"
-_POLL_SECONDS: Final = 0.1
-_PROGRESS_SECONDS: Final = 5.0
 _REMOVE_SECONDS: Final = 120.0
 
 
@@ -122,9 +117,9 @@ async def move(
     if started.state == DataMove.CANCELLED:
         click.echo(f"Cancelled the move: {replica} stays on {started.source.hostname}")
         return
-    result = await _follow(control, replica, started)
+    result = await data_moves.follow(control, replica, started)
     if result.state != DataMove.SUCCEEDED:
-        raise FailedPreconditionError(_describe_failure(replica, result))
+        raise FailedPreconditionError(data_moves.describe_failure(replica, result))
     click.echo(f"{replica} is on {result.target.hostname}")
     if result.mode == DataMove.COPY and result.switched_at:
         command = f"swarmctl data rm {replica} {result.source.hostname}"
@@ -143,49 +138,11 @@ async def rename(control: Control, replica: str, new_name: str) -> None:
     """
     request = MoveDataRequest(replica=replica, mode=DataMove.RENAME, new_name=new_name)
     started = await call_or_explain(control.data.MoveData(request), _UNSUPPORTED)
-    if (result := await _follow(control, replica, started)).state != DataMove.SUCCEEDED:
+    if (result := await data_moves.follow(control, replica, started)).state != DataMove.SUCCEEDED:
         raise FailedPreconditionError(
             f"failed to rename {replica}: {result.error or 'it was cancelled'}"
         )
     click.echo(f"Renamed {replica} to {new_name}")
-
-
-async def _follow(control: Control, replica: str, started: DataMove) -> DataMove:
-    current, shown, shown_at = started, DataMove.NONE, 0.0
-    while current.state in replica_data.ACTIVE:
-        is_due = shown == DataMove.COPYING and time.monotonic() - shown_at > _PROGRESS_SECONDS
-        if current.state != shown or is_due:
-            click.echo(_describe_step(replica, current))
-            shown, shown_at = current.state, time.monotonic()
-        await asyncio.sleep(_POLL_SECONDS)
-        try:
-            current = await control.data.GetDataMove(GetDataMoveRequest(replica=replica))
-        except aio.AioRpcError as error:
-            await wait_for_manager(control, error)
-        if current.id != started.id:
-            raise FailedPreconditionError(
-                f"another client has moved {replica} since: run `swarmctl data ls`"
-            )
-    return current
-
-
-def _describe_step(replica: str, current: DataMove) -> str:
-    source, target = current.source.hostname, current.target.hostname
-    copied = format_size(min(current.copied_bytes, current.total_bytes))
-    return {
-        DataMove.CHECKING: f"Checking {target}",
-        DataMove.STOPPING: f"Stopping {replica} on {source}",
-        DataMove.COPYING: f"Copying and verifying: {copied} of {format_size(current.total_bytes)}",
-        DataMove.STARTING: f"Starting {replica} on {target}",
-    }[current.state]
-
-
-def _describe_failure(replica: str, result: DataMove) -> str:
-    source, cause = result.source.hostname, result.error or "the move was cancelled"
-    if not result.switched_at:
-        return f"{replica} {f'stays on {source}' if source else 'was not moved'}: {cause}"
-    undo = f"; to return: swarmctl data move --no-copy --allow-stale {replica} {source}"
-    return f"{replica} was moved, but {cause}{undo if result.mode == DataMove.COPY else ''}"
 
 
 @data.command(examples="swarmctl data rm shop_db.1 node1")

@@ -7,10 +7,11 @@ from typing import Any, Final
 
 import click
 
-from swarmd.api.protos.maintenance_pb2 import PlanRequest, PlanResponse
+from swarmd.api.protos.maintenance_pb2 import Holding, PlanRequest, PlanResponse
 from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client import maintenance
 from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.client.holdings import read_optional
 from swarmd.ctl.client.resolve import NameCache, list_all, resolve
 from swarmd.ctl.completion import complete_names
 from swarmd.ctl.output import task_changes
@@ -79,15 +80,16 @@ async def plan(
     response: PlanResponse = await maintenance.call(control, "Plan", request)
     rows = task_changes.to_rows(response.changes, await NameCache(control).by_id("node"))
     fits = not response.loses_quorum and all(row["Action"] != "unavailable" for row in rows)
+    held = await _read_holdings(control, request)
     if output_format == "json":
         document = {"OK": fits, "LosesQuorum": response.loses_quorum, "Changes": rows}
         affected = [
             {"Service": item.service_name, "DependsOn": list(item.dependencies)}
             for item in response.affected
         ]
-        echo_untrusted(to_json(document | {"Affected": affected}, indent=2))
+        echo_untrusted(to_json(document | {"Affected": affected, "Holdings": held}, indent=2))
     else:
-        _show(rows, response)
+        _show(rows, response, held)
     return ExitStatus.CLEAN if fits else ExitStatus.DEGRADED
 
 
@@ -114,7 +116,24 @@ async def _find_labelled(control: Control, label: str) -> list[str]:
     return matches
 
 
-def _show(rows: Sequence[Mapping[str, Any]], response: PlanResponse) -> None:
+async def _read_holdings(control: Control, request: PlanRequest) -> list[dict[str, str]]:
+    """Describe what exists only on the drained and lost nodes."""
+    rows, names = [], await NameCache(control).by_id("node")
+    for node_id in dict.fromkeys((*request.drained_node_ids, *request.lost_node_ids)):
+        for item in await read_optional(control, node_id):
+            if item.kind == Holding.QUORUM or (
+                item.kind == Holding.UPLOAD and node_id not in request.lost_node_ids
+            ):
+                continue
+            kind = Holding.Kind.Name(item.kind).lower()
+            row = {"Node": names.get(node_id, node_id), "Kind": kind, "Name": item.name}
+            rows.append(row | {"Description": item.description})
+    return rows
+
+
+def _show(
+    rows: Sequence[Mapping[str, Any]], response: PlanResponse, held: Sequence[Mapping[str, str]]
+) -> None:
     if rows:
         task_changes.show_rows(rows, with_reasons=True)
     for item in response.affected:
@@ -122,6 +141,8 @@ def _show(rows: Sequence[Mapping[str, Any]], response: PlanResponse) -> None:
         echo_untrusted(
             f"{item.service_name} is affected: it depends on {names}, which would be down"
         )
+    for row in held:
+        echo_untrusted(f"Only {row['Node']} has {row['Description']}")
     counts = Counter(row["Action"] for row in rows)
     click.echo(
         f"{counts['move']} to move, {counts['start']} to start, {counts['stop']} to stop,"

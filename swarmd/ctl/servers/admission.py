@@ -18,7 +18,7 @@ def why_refused(server: Server, cluster_id: str, members: Sequence[api.Node]) ->
             return ""
         fix = "rename it with `hostnamectl set-hostname`"
         if nodes.is_down(namesakes[0]):
-            fix += f", or remove that node, which is down: `swarmctl node rm {namesakes[0].id}`"
+            fix += f", or retire that node, which is down: `swarmctl node retire {namesakes[0].id}`"
         return f"has the hostname {server.hostname}, as node {namesakes[0].id} does: {fix}"
     leave = "to stop its tasks and delete its cluster state, run `swarmd leave --force` there"
     if server.identity.cluster_id != cluster_id:

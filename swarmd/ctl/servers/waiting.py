@@ -1,6 +1,7 @@
 """Repeat requests while managers and hosts restart."""
 
 import asyncio
+import signal
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeVar
@@ -75,3 +76,16 @@ async def wait_until_clear(
         elif now - failed_at >= stable_seconds:
             return
         await asyncio.sleep(POLL_SECONDS)
+
+
+def confirm() -> bool:
+    """Ask whether to continue. Without an answer, return False."""
+    # asyncio's handler would postpone Ctrl+C until the prompt returns.
+    handler = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        return click.confirm("Continue?", err=True)
+    except click.Abort:
+        click.echo(err=True)
+        return False
+    finally:
+        signal.signal(signal.SIGINT, handler)

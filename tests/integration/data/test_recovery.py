@@ -32,7 +32,7 @@ def test_replica_returns_after_removal_and_rejoin(one, two):
     ctl(one, "service", "update", "--detach", "--constraint-rm=node.hostname==one", "db")
     wait_starts(two, "db", "two", "two")
 
-    swarmd(two, "leave")
+    swarmd(two, "leave", "--force")
     join(two, one)
     wait_starts(two, "db", "two", "two", "two")
     assert not directory(one, "db").exists()
@@ -45,7 +45,7 @@ def test_replica_returns_after_removal_and_rejoin(one, two):
 
 def test_replica_returns_after_rejoin_under_a_reused_hostname(one, two):
     def remove(node):
-        swarmd(node, "leave")
+        swarmd(node, "leave", "--force")
         ctl(one, "node", "rm", "--force", "two")
 
     create(one, "db", on="two")

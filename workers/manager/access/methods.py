@@ -132,6 +132,7 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
     "LogBroker": {"ListenSubscriptions": _ADMIN, "PublishLogs": _ADMIN},
     "Logs": {"SubscribeLogs": Rule(requests.subscribe_logs)},
     "Maintenance": {
+        "ListHoldings": Rule(cluster_wide(_VIEWER)),
         "PairNodes": _ADMIN_CHANGE,
         "Plan": Rule(cluster_wide(_VIEWER)),
         "Rebalance": _ADMIN_CHANGE,

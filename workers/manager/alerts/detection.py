@@ -136,7 +136,7 @@ def observe_roll(roll: UnfinishedRoll | None) -> Observation:
     """Return the alert for an abandoned roll, or its end if there is none."""
     if roll is None:
         return observation("roll/", RESOLVED, Alert(), "roll.resumed", "the roll was resumed")
-    text = f"{roll.description}; to finish it, repeat its `swarmctl node roll` command"
+    text = f"{roll.description}; to finish it, repeat its `{roll.command}` command"
     return observation("roll/", roll.id, Alert(), "roll.abandoned", text)
 
 

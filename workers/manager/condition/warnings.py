@@ -62,7 +62,7 @@ def build_warnings(state: ClusterState, now: float) -> Sequence[WarningMessage]:
     if state.roll and state.roll.abandoned_at <= now:
         roll = WarningMessage(
             sentence=f"{state.roll.description}; to finish it, repeat its command",
-            command="swarmctl node roll",
+            command=state.roll.command,
             is_problem=state.roll.holds_node,
         )
         warnings.insert(0, roll)

@@ -2,7 +2,6 @@
 
 import asyncio
 from functools import partial
-from typing import Final
 
 from cryptography import x509
 
@@ -12,7 +11,7 @@ from swarmd.api.settings import option_support
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.rpc.forward import FORCE
 from swarmd.store import ReadTx, WriteTx, by, get_cluster
-from workers.manager import slots
+from workers.manager import slots, votes
 from workers.manager.control import filters
 from workers.manager.control.clusters import prune_blacklist
 from workers.manager.control.handlers import (
@@ -21,8 +20,6 @@ from workers.manager.control.handlers import (
     InconsistentStateError,
     invalid_argument,
 )
-
-_REACHABLE: Final = api.RaftMemberStatus.Reachability.REACHABLE
 
 
 class Nodes(Handlers):
@@ -137,20 +134,15 @@ def _check_role(tx: WriteTx, node: api.Node, role: api.NodeRole.ValueType, restr
         if reason := restriction or _why_not_promotable(tx, node):
             raise FailedPreconditionError(f"node {node.id} cannot become a manager: {reason}")
         return ""
-    remaining = [
-        manager
-        for manager in tx.nodes.find(by.role(api.NodeRole.MANAGER))
-        if manager.id != node.id and manager.spec.desired_role == api.NodeRole.MANAGER
-    ]
-    if not remaining:
+    remaining = votes.without(tx, node.id)
+    if not remaining.total:
         raise FailedPreconditionError("attempting to demote the last manager of the swarm")
-    reachable = sum(manager.manager_status.reachability == _REACHABLE for manager in remaining)
-    if reachable > len(remaining) // 2:
+    if remaining.is_quorum:
         return ""
     return (
-        f"cannot demote node {node.id}: only {reachable} of the {len(remaining)} remaining"
-        " managers can be reached, so there would be no quorum. Restore another manager first."
-        " With --force, the API is unavailable until then, but tasks keep running"
+        f"cannot demote node {node.id}: only {remaining.reachable} of the {remaining.total}"
+        " remaining managers can be reached, so there would be no quorum. Restore another manager"
+        " first. With --force, the API is unavailable until then, but tasks keep running"
     )
 
 

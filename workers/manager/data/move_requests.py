@@ -6,12 +6,11 @@ from swarmd import api, ids
 from swarmd.api import nodes, services
 from swarmd.api.protos.data_pb2 import DataMove, MoveDataRequest, ReplicaData
 from swarmd.api.runtime import replica_data
-from swarmd.api.settings import kinds, options
 from swarmd.clock import Clock
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.data import replicas
-from workers.manager.placement import affinity, data_homes, data_records, fit
+from workers.manager.placement import affinity, data_homes, data_records, data_targets
 
 
 def begin(tx: WriteTx, request: MoveDataRequest, clock: Clock, rng: Random) -> DataMove:
@@ -25,7 +24,7 @@ def begin(tx: WriteTx, request: MoveDataRequest, clock: Clock, rng: Random) -> D
     if (active := _join_or_cancel(tx, record, request)) is not None:
         return active
     owners = _require_replica(tx, record)
-    _check_target(owners, target)
+    _refuse(data_targets.why_unfit(owners, target))
     if request.mode == DataMove.NO_COPY and not request.allow_stale:
         _refuse_stale(record, target.id)
     move = DataMove(
@@ -81,7 +80,7 @@ def _begin_rename(tx: WriteTx, record: ReplicaData, new_name: str, rng: Random) 
                 f" `swarmctl data rm {new_name} {copy.hostname}`"
             )
     source = data_records.copy_on(tx, _require_source(tx, record))
-    _require_support(tx.nodes.copy(source.node_id), replica_data.FEATURE)
+    _refuse(data_targets.why_unsupported(tx.nodes.copy(source.node_id), replica_data.FEATURE))
     if not record.home.node_id:
         data_homes.set_home(tx, record, source.node_id)
     move = DataMove(
@@ -136,30 +135,9 @@ def _require_replica(tx: ReadTx, record: ReplicaData) -> list[api.Service]:
     return owners
 
 
-def _check_target(owners: list[api.Service], node: api.Node) -> None:
-    name = node.description.hostname or node.id
-    if not nodes.can_take_tasks(node):
-        raise FailedPreconditionError(
-            f"{name} cannot run tasks ({nodes.why_unavailable(node)}): choose an available node"
-        )
-    for spec in (service.spec for service in owners):
-        if not fit.satisfies(spec.task, node):
-            raise FailedPreconditionError(
-                f"{name} does not meet the constraints or platform of {spec.annotations.name}:"
-                " label the node, or remove the constraint first; the replica stays with its data"
-            )
-        if options.of_service(spec).data_name:
-            _require_support(node, replica_data.FEATURE)
-    if all(map(data_records.has_directories, owners)):
-        _require_support(node)
-
-
-def _require_support(node: api.Node, feature: str = replica_data.KIND) -> None:
-    if not kinds.reads(node, feature):
-        raise FailedPreconditionError(
-            f"{node.description.hostname or node.id} cannot move data: upgrade it to swarmd"
-            f" {kinds.SINCE[feature]}"
-        )
+def _refuse(reason: str) -> None:
+    if reason:
+        raise FailedPreconditionError(reason)
 
 
 def _require_source(tx: ReadTx, record: ReplicaData) -> str:
@@ -171,5 +149,5 @@ def _require_source(tx: ReadTx, record: ReplicaData) -> str:
         problem = f"the node with the data of {record.id} is not available"
         problem = problem if node_id else f"{record.id} has no data yet"
         raise FailedPreconditionError(f"{problem}; {data_homes.remedy(record)}")
-    _require_support(node)
+    _refuse(data_targets.why_unsupported(node))
     return node_id

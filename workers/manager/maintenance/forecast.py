@@ -14,6 +14,7 @@ from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies, node_loss, stopping
+from swarmd.api.protos.data_pb2 import ReplicaData
 from swarmd.api.protos.maintenance_pb2 import PlanRequest, PlanResponse, TaskChange
 from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
@@ -32,7 +33,7 @@ from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.moves import begin
 from workers.manager.orchestrators.restarts import replacements
 from workers.manager.orchestrators.restarts.replacements import shut_down
-from workers.manager.placement import affinity, local_data
+from workers.manager.placement import affinity, data_records, local_data
 from workers.manager.scheduler.scheduler import Scheduler
 
 _KINDS: Final = ("cluster", "node", "service", "task", "network", "volume", "pin", "data")
@@ -66,7 +67,11 @@ class Snapshot:
 
 def check_request(tx: ReadTx, request: PlanRequest) -> None:
     """Raise an error if the request names unknown objects or an impossible change."""
-    for node_id in (*request.drained_node_ids, *request.lost_node_ids):
+    for node_id in (
+        *request.drained_node_ids,
+        *request.lost_node_ids,
+        *request.data_targets.values(),
+    ):
         if tx.nodes.get(node_id) is None:
             raise NotFoundError("node", node_id)
     for service_id, replicas in request.replicas.items():
@@ -136,6 +141,19 @@ def _edit(request: PlanRequest) -> Iterator[Change]:
         yield partial(_edit_node, node_id=node_id, request=request)
     for service_id, replicas in request.replicas.items():
         yield partial(_scale, service_id=service_id, replicas=replicas)
+    for replica, node_id in request.data_targets.items():
+        yield partial(_move_data, replica=replica, node_id=node_id)
+
+
+def _move_data(tx: WriteTx, replica: str, node_id: str) -> None:
+    home = data_records.copy_on(tx, node_id)
+    record = data_records.edit(tx, replica)
+    record.CopyFrom(ReplicaData(id=replica, meta=record.meta, home=home, copies=[home]))
+    data_records.save(tx, record)
+    if pin := affinity.pin_of(tx, replica):
+        pin = tx.pins.copy(pin.id)
+        pin.node_id = node_id
+        tx.pins.update(pin)
 
 
 def _edit_node(tx: WriteTx, node_id: str, request: PlanRequest) -> None:

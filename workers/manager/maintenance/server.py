@@ -9,6 +9,8 @@ from swarmd import api
 from swarmd.api import networks, services
 from swarmd.api.lifecycle.moves import Reason
 from swarmd.api.protos.maintenance_pb2 import (
+    ListHoldingsRequest,
+    ListHoldingsResponse,
     PairNodesRequest,
     PairNodesResponse,
     PlanRequest,
@@ -24,10 +26,18 @@ from swarmd.api.protos.maintenance_pb2_grpc import MaintenanceServicer
 from swarmd.api.scheduling import pairs
 from swarmd.api.settings import kinds
 from swarmd.clock import Clock
-from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError
+from swarmd.errors import (
+    FailedPreconditionError,
+    InvalidArgumentError,
+    NotFoundError,
+    PermissionDeniedError,
+)
+from swarmd.rpc.authorize import get_caller
+from swarmd.security.identity import MANAGER
 from swarmd.store import Store, WriteTx, by
 from workers.manager.maintenance import (
     forecast,
+    holdings,
     network_moves,
     pairing,
     rebalance,
@@ -74,6 +84,16 @@ class MaintenanceApi(MaintenanceServicer):
             return await asyncio.to_thread(
                 lambda: asyncio.run(forecast.forecast(snapshot, request, self._clock, self._rng))
             )
+
+    async def ListHoldings(
+        self, request: ListHoldingsRequest, context: Any
+    ) -> ListHoldingsResponse:
+        caller, tx = get_caller(context), self._store.view()
+        if caller.role != MANAGER and caller.node_id != request.node_id:
+            raise PermissionDeniedError("a worker can list only its own holdings")
+        if (node := tx.nodes.get(request.node_id)) is None:
+            raise NotFoundError("node", request.node_id)
+        return ListHoldingsResponse(holdings=holdings.find(tx, node))
 
     async def PairNodes(self, request: PairNodesRequest, context: Any) -> PairNodesResponse:
         self._check_managers()

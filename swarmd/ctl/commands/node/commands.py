@@ -83,6 +83,9 @@ _FILTERS: dict[str, Predicate] = {
             "swarmd.ctl.commands.node.pairing",
             "Pair the Docker Engine and the swarmd node of one host",
         ),
+        "retire": LazyCommand(
+            "swarmd.ctl.commands.node.retire", "Move everything off a server, and remove it"
+        ),
         "roll": LazyCommand(
             "swarmd.ctl.commands.node.roll", "Patch, upgrade or reboot every node in turn"
         ),
@@ -270,10 +273,17 @@ async def _describe_effect(control: Control, changed: api.Node, field: str) -> s
     alone = not any(map(nodes.can_take_tasks, others))
     plan = []
     if field == "availability" and nodes.is_drained(changed) and wanted and not alone:
-        from swarmd.ctl.commands.node import draining  # noqa: PLC0415 - deferred for startup time
+        from swarmd.ctl.rollout import drains  # noqa: PLC0415 - deferred for startup time
 
-        plan = await draining.predict(control, changed)
-    return messages.describe_change(changed, field, wanted, alone=alone, plan=plan)
+        plan = await drains.predict(control, changed)
+    from swarmd.ctl.commands.node import holding_notices  # noqa: PLC0415 - deferred for startup time
+
+    notices = [messages.describe_change(changed, field, wanted, alone=alone, plan=plan)]
+    if field == "desired_role" and changed.spec.desired_role == api.NodeRole.WORKER:
+        notices += await holding_notices.warn_of_demotion(control, changed)
+    elif field == "availability" and nodes.is_drained(changed) and not alone:
+        notices += await holding_notices.warn_of_drain(control, changed)
+    return "\n".join(notices)
 
 
 async def _update(
@@ -305,7 +315,7 @@ async def _update(
 
 
 async def _check_uploads(control: Control, manager: api.Node) -> None:
-    from swarmd.rpc.uploads import check_demotion  # noqa: PLC0415 - deferred for startup time
+    from swarmd.rpc.holdings import check_demotion  # noqa: PLC0415 - deferred for startup time
 
     try:
         await check_demotion(control.channel, manager.id)
@@ -362,13 +372,13 @@ async def drain(
     if not wait and timeout_seconds is None:
         await _set_field(control, names, "availability", _Availability.DRAIN, "drained")
         return
-    from swarmd.ctl.commands.node import draining  # noqa: PLC0415 - deferred for startup time
+    from swarmd.ctl.rollout import drains  # noqa: PLC0415 - deferred for startup time
 
     selected = {node.id: node for node in [await resolve(control, "node", name) for name in names]}
-    before = await draining.list_leaving(control, selected.values())
+    before = await drains.list_leaving(control, selected.values())
     undrained = tuple(node.id for node in selected.values() if not nodes.is_drained(node))
     await _set_field(control, undrained, "availability", _Availability.DRAIN, "drained")
-    await draining.wait_until_drained(control, list(selected.values()), before, timeout_seconds)
+    await drains.wait_until_drained(control, list(selected.values()), before, timeout_seconds)
 
 
 @node.command(examples="swarmctl node promote worker1 worker2")
@@ -451,8 +461,17 @@ def _apply_flags(spec: api.NodeSpec, flags: dict[str, Any]) -> None:
 @click.option("-f", "--force", is_flag=True, help="Remove nodes even if they are not down")
 @with_control
 async def remove(control: Control, names: tuple[str, ...], force: bool) -> None:
-    """Remove nodes from the cluster"""
+    """Remove nodes from the cluster
+
+    The command moves nothing, and names what existed only on each node. To move a server's data and
+    replicas first, use `swarmctl node retire`.
+    """
+    from swarmd.ctl.commands.node import holding_notices  # noqa: PLC0415 - deferred for startup time
+
     for name in names:
         node = await resolve(control, "node", name)
+        notices = await holding_notices.warn_of_removal(control, node)
         await control.api.RemoveNode(api.RemoveNodeRequest(node_id=node.id, force=force))
         click.echo(node.id)
+        for notice in notices:
+            _print_notice(notice)

@@ -5,7 +5,7 @@ replicas without their data. The node is therefore only paused while selected ta
 """
 
 import copy
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 from swarmd import api
 from swarmd.api import nodes, tasks
@@ -46,6 +46,13 @@ async def unpause(control: Control, node_id: str) -> None:
 async def restore(control: Control, node_id: str) -> None:
     """Remove the mark, and restore the availability that it records."""
     await _update(control, node_id, None)
+
+
+async def restore_others(control: Control, members: Iterable[api.Node], node_id: str) -> None:
+    """Restore the nodes that an earlier roll has left marked, except for this one."""
+    for node in filter(nodes.is_rebooting, members):
+        if node.id != node_id:
+            await restore(control, node.id)
 
 
 async def _update(control: Control, node_id: str, target: _Availability.ValueType | None) -> None:

@@ -9,8 +9,9 @@ import click
 from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.display.words import counted
-from swarmd.api.protos.maintenance_pb2 import PlanResponse, TaskChange
+from swarmd.api.protos.maintenance_pb2 import Holding, PlanResponse, TaskChange
 from swarmd.ctl.client.connection import Control
+from swarmd.ctl.client.holdings import read_optional
 from swarmd.ctl.client.resolve import display_name
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.servers.logins import NodeHost
@@ -63,7 +64,7 @@ async def show(
         show_line(f"{number}. {display_name(node)} ({role}, {versions}, {server.shell.label})", 2)
         if job.reboot:
             response = await draining.predict(control, node.id)
-            for line in _effects(response, expected):
+            for line in _effects(response, expected, await read_optional(control, node.id)):
                 show_line(line, 5)
     if not job.reboot:
         show_line("No node is drained, and swarmd stops no replica.")
@@ -74,6 +75,10 @@ async def show(
     for item in states:
         if item.has_problem and item.service_id not in expected:
             show_line(f"{item.name} is already {item.state}, so the roll does not wait for it.")
+
+
+def replica_name(change: TaskChange) -> str:
+    return f"{change.service_name}.{change.slot}" if change.slot else change.service_name
 
 
 def _steps(job: Job) -> Iterator[str]:
@@ -87,10 +92,12 @@ def _steps(job: Job) -> Iterator[str]:
         yield "reboot" if job.reboot else "restart swarmd"
 
 
-def _effects(response: PlanResponse, service_ids: Collection[str]) -> Iterator[str]:
+def _effects(
+    response: PlanResponse, service_ids: Collection[str], held: Iterable[Holding]
+) -> Iterator[str]:
     def names(*actions: int) -> list[str]:
         return [
-            f"{item.service_name}.{item.slot}" if item.slot else item.service_name
+            replica_name(item)
             for item in response.changes
             if item.action in actions and item.service_id in service_ids
         ]
@@ -99,6 +106,11 @@ def _effects(response: PlanResponse, service_ids: Collection[str]) -> Iterator[s
         "moves": names(TaskChange.MOVE),
         "down during the reboot": names(TaskChange.UNAVAILABLE, TaskChange.STOP),
         "affected": [item.service_name for item in response.affected],
+        "only here": [
+            item.description
+            for item in held
+            if item.kind not in (Holding.QUORUM, Holding.UNUSED_DATA)
+        ],
     }
     yield from (f"{title}: {', '.join(items)}" for title, items in groups.items() if items)
     yield from dict.fromkeys(

@@ -63,7 +63,8 @@ async def require_unlocked(control: Control, stored: Stored, seconds: float) -> 
     """Raise FailedPreconditionError if the roll's client responds within this time."""
     if not (holder := stored.position.holder):
         return
-    click.echo(f"Checking whether the previous roll is running (up to {seconds:g} s)", err=True)
+    kind = "retirement" if stored.position.digest == rolls.RETIREMENT else "roll"
+    click.echo(f"Checking whether the previous {kind} is running (up to {seconds:g} s)", err=True)
     challenge = Position(**asdict(stored.position) | {"is_challenged": True})
     deadline = time.monotonic() + seconds
     is_silent = await _write(control, stored, challenge)
@@ -72,7 +73,9 @@ async def require_unlocked(control: Control, stored: Stored, seconds: float) -> 
         current = await Stored.read(control)
         is_silent = current is not None and current.position == challenge
     if not is_silent:
-        raise FailedPreconditionError(f"another roll is running ({holder}): wait for it or stop it")
+        raise FailedPreconditionError(
+            f"another {kind} is running ({holder}): wait for it or stop it"
+        )
     stored.position.is_challenged = True
 
 

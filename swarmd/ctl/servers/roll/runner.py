@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import copy
-import signal
 import time
 from dataclasses import replace
 from functools import partial
@@ -31,10 +30,10 @@ from swarmd.ctl.servers.roll.position import (
     require_unlocked,
 )
 from swarmd.ctl.servers.roll.turn import Turn
-from swarmd.ctl.servers.waiting import listed, retry, wait_until_clear
+from swarmd.ctl.servers.waiting import confirm, listed, retry, wait_until_clear
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc.errors import from_rpc_error
-from swarmd.rpc.rolls import Position, Step
+from swarmd.rpc.rolls import RETIREMENT, Position, Step
 
 _CLEANUP_SECONDS: Final = 10.0
 _RESUME: Final = "Run the same command again to resume."
@@ -49,7 +48,7 @@ async def roll(control: Control, job: Job, *, dry_run: bool) -> None:
         click.echo("Resuming the unfinished roll.")
         position = copy.deepcopy(stored.position)
     else:
-        if stored:
+        if stored and stored.position.digest != RETIREMENT:
             click.echo("Starting over: the unfinished roll has other arguments or is a day old.")
         faults = await health.read_faults(control, await list_all(control, "node"))
         position = Position(job.digest, degraded=sorted(faults))
@@ -78,7 +77,7 @@ class _Runner:
         elif unready := await self._find_unready():
             raise FailedPreconditionError(
                 f"{listed('cannot start the roll', unready)}\n"
-                "Repair or remove these nodes. A worker that is down is skipped once it is drained."
+                "Repair or retire these nodes. A worker that is down is skipped once it is drained."
             )
         members = await self._list_nodes()
         remaining = plan.remaining(members, position)
@@ -90,7 +89,7 @@ class _Runner:
         loss = checks.describe_quorum_loss(members)
         if loss and any(nodes.is_manager(node) for node, _ in restarted):
             plan.show_line(loss)
-            if not (dry_run or job.may_lose_quorum or _confirm()):
+            if not (dry_run or job.may_lose_quorum or confirm()):
                 raise FailedPreconditionError("nothing changed: use --yes to accept the loss")
             self._job = replace(job, may_lose_quorum=True)
 
@@ -122,9 +121,7 @@ class _Runner:
 
     async def _visit_nodes(self) -> None:
         position, seconds = self._position, self._job.timeout_seconds
-        for node in filter(nodes.is_rebooting, await self._list_nodes()):
-            if node.id != position.node_id:  # left by a roll that this one replaces
-                await draining.restore(self._control, node.id)
+        await draining.restore_others(self._control, await self._list_nodes(), position.node_id)
         while remaining := plan.remaining(await self._list_nodes(), position):
             node, done = remaining[0], len(position.finished)
             self._place = f"at {display_name(node)}"
@@ -173,15 +170,3 @@ class _Runner:
     async def _find_worsened(self) -> list[str]:
         states = await health.read_services(self._control)
         return list(health.worsened_services(states, self._position.running))
-
-
-def _confirm() -> bool:
-    # asyncio's handler would postpone Ctrl+C until the prompt returns.
-    handler = signal.signal(signal.SIGINT, signal.default_int_handler)
-    try:
-        return click.confirm("Continue?", err=True)
-    except click.Abort:
-        click.echo(err=True)
-        return False
-    finally:
-        signal.signal(signal.SIGINT, handler)

@@ -27,8 +27,8 @@ _STAYS: Final = (
     "A replica that is pinned, or that every other node has rejected, stays in place\n"
     "in the next run, and is down during the reboot."
 )
-_STABLE_SECONDS: Final = 5.0
-_BALANCER_SECONDS: Final = 10.0  # for a load balancer to notice that /swarmd-health fails
+STABLE_SECONDS: Final = 5.0
+BALANCER_SECONDS: Final = 10.0  # for a load balancer to notice that /swarmd-health fails
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,7 @@ class Turn:
             await self._change(server)
         await self._advance(Step.RECOVER)
         report("waiting for the node and the services")
-        await self._wait_for_cluster(stable_seconds=_STABLE_SECONDS)
+        await self._wait_for_cluster(stable_seconds=STABLE_SECONDS)
         await self._request(draining.restore)
         await self._run_hook("--after", self.job.after)
 
@@ -59,7 +59,7 @@ class Turn:
         await self._run_hook("--before", job.before)
         if job.reboot:
             report("draining")
-            withdrawn_at = time.monotonic() + _BALANCER_SECONDS
+            withdrawn_at = time.monotonic() + BALANCER_SECONDS
             await self._drain()
             await self._wait_for_cluster(stable_seconds=withdrawn_at - time.monotonic())
         await self._advance(position.step)

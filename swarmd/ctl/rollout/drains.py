@@ -1,4 +1,4 @@
-"""Predicting a drain and waiting for it, for `swarmctl node drain`."""
+"""Predicting a drain and waiting for it."""
 
 from collections.abc import Iterable, Sequence
 
