@@ -198,7 +198,7 @@ def test_reboot_without_a_manager_resumes_immovable_tasks(cluster: Cluster, is_c
         cluster.wait_http(port)
     fetch = "until timeout 2 busybox wget -qO- http://busybox:8000/host; do sleep 0.2; done"
     cluster.create("client", "host", *flags, setup=fetch)
-    cluster.create("movable", "host")
+    cluster.create("movable", "host", "--node-loss=never")
     cluster.create("vault", "host", "--label=swarmd.pin=true", "--secret=key")
     if is_clean:
         cluster.shut_down_worker()

@@ -68,20 +68,21 @@ def crash_and_wait_restarted(node: RealNode) -> tuple[int, str]:
 
 
 @pytest.mark.skipif(bool(skip_reason()), reason=skip_reason() or "")
-def test_tasks_restart_without_quorum_after_crash_or_reboot(tmp_path):
+@pytest.mark.parametrize("mode", ["--mode=global", "--replicas=2"])
+def test_tasks_restart_without_quorum_after_crash_or_reboot(tmp_path, mode):
     with manager_cluster(2) as managers:
         survivor, other = managers.nodes
         secret = tmp_path / "secret"
         secret.write_bytes(os.urandom(20_000))  # more than a page of etcd's file
         assert survivor.ctl("secret", "create", "key", str(secret)).returncode == 0
-        service = create(survivor, "--mode=global", "--secret=key", "host", "sleep", "1000")
+        service = create(survivor, mode, "--secret=key", "host", "sleep", "1000")
         survivor.wait_running(service, 2)
         other.kill_all()
         _, task_id = crash_and_wait_restarted(survivor)
 
         survivor.kill_all()
         survivor.spawn()
-        wait(lambda: list(survivor.task_processes().values()) == [task_id], "the task to resume")
+        wait(lambda: list(survivor.task_processes().values()) == [task_id], "a resumed task", 90)
 
         managers.wait_healthy()
         wait(lambda: survivor.task_processes().keys() <= set(survivor.running().values()))

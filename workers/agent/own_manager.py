@@ -24,7 +24,7 @@ _CALL_SECONDS: Final = 60.0
 
 
 async def fetch_payloads(control: Path, task_set: TaskSet, clock: Clock, rng: Random) -> None:
-    """Supply pinned and global tasks without a quorum, until done or a session takes over."""
+    """Supply the tasks that resume without a quorum, until done or a session takes over."""
     backoff = Backoff(0.5, 10.0, rng)
     task_set.restarts.expects_payloads = True
     await clock.sleep(backoff.next())

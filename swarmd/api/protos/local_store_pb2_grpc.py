@@ -45,7 +45,7 @@ class LocalStoreServicer:
     """Missing associated documentation comment in .proto file."""
 
     def GetOwnPayloads(self, request, context):
-        """Returns secrets and configs of this node's pinned and global tasks. Only the control socket
+        """Returns secrets and configs of the tasks that this node may resume. Only the control socket
         accepts the call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)

@@ -1,4 +1,4 @@
-"""Configs on disk, so that global and pinned tasks can start after a reboot without a manager.
+"""Configs on disk, so that tasks can start after a reboot without a manager.
 
 Secrets and templated configs are never written. Each config is one file, named by its ID.
 """

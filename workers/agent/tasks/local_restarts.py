@@ -10,7 +10,8 @@ exit status and runs the task again under the same ID. After the outage there ar
 A manager can also fail while a replacement is waiting for its restart delay in desired state READY.
 The agent then starts that replacement.
 
-After a boot without a manager, the agent also runs the exited tasks that have `swarmd.run-at-boot`.
+After a boot without a manager, the agent starts the tasks that `may_resume` allows, including the
+exited ones that have `swarmd.run-at-boot`. The only node of a cluster starts all of them.
 
 None of this applies to at-most-one tasks, which only a manager may start.
 """
@@ -33,6 +34,7 @@ from workers.agent.session.manager_contact import ManagerContact
 from workers.agent.session.reporter import Reporter
 from workers.agent.tasks import boots
 from workers.agent.tasks.task_manager import TaskManager
+from workers.common.resumption import may_resume
 
 log = get_logger(__name__)
 
@@ -42,7 +44,7 @@ DECISION_TIMEOUT_SECONDS: Final = 15.0
 """How long it has to act on an acknowledged exit. It may lack quorum or disk space."""
 
 _REPLACEMENT_OUTAGE_SECONDS: Final = 5.0  # a manager restart must not cut its backoff short
-_OWN_MANAGER_SECONDS: Final = 25.0  # a manager that is only slow would replace the resumed tasks
+_BOOT_OUTAGE_SECONDS: Final = 25.0  # a manager that is only slow would replace the resumed tasks
 _DEPENDENCY_TIMEOUT_SECONDS: Final = 30.0
 _SAME_COMMIT_SECONDS: Final = 1.0
 _ADOPTION_SECONDS: Final = 1.0  # for the engines to report which dependencies the boot stopped
@@ -154,18 +156,18 @@ class LocalRestarts:
         self._histories.pop(task_id, None)
         self._from_previous_boot.discard(task_id)
 
-    def may_have_moved(self, task: api.Task) -> bool:
-        """Return whether a manager may have replaced the task elsewhere while the node was down."""
-        contact = self._contact
-        if self._is_alone and not self._expects_own_manager():
+    def needs_confirmation(self, task: api.Task) -> bool:
+        """Return whether the task must wait, because a manager may have moved it since it ran."""
+        is_unconfirmed = task.id in self._from_previous_boot and not self._contact.has_connected
+        if not is_unconfirmed or tasks.cannot_move(task):
             return False
-        is_unconfirmed = task.id in self._from_previous_boot and not contact.has_connected
-        return is_unconfirmed and not tasks.cannot_move(task)
+        return self._expects_manager() or not (self._is_alone or may_resume(task))
+
+    def _expects_manager(self) -> bool:
+        return not (self._contact.is_given_up or self._contact.is_outage(_BOOT_OUTAGE_SECONDS))
 
     def _expects_own_manager(self) -> bool:
-        contact = self._contact
-        is_overdue = contact.is_given_up or contact.is_outage(_OWN_MANAGER_SECONDS)
-        return self._is_alone and not is_overdue
+        return self._is_alone and self._expects_manager()
 
     def snapshots(self) -> list[api.Task]:
         """Return the tasks, with the failures that a manager would have recorded in their place."""
@@ -225,6 +227,8 @@ class LocalRestarts:
         task = manager.task
         if not self._is_manager_overdue(task, pending):
             return False
+        if self.needs_confirmation(task):
+            pending.noticed_at = self._clock.monotonic()  # The wait for dependencies follows.
         blocked_by = self._obstacle(task, pending)
         if blocked_by:
             if blocked_by != pending.blocked_by:
@@ -257,7 +261,7 @@ class LocalRestarts:
         return self._clock.monotonic() >= max(pending.noticed_at, contact.connected_at) + timeout
 
     def _obstacle(self, task: api.Task, pending: _Exit) -> str:
-        if (pending.is_boot_run or self.may_have_moved(task)) and self._expects_own_manager():
+        if (pending.is_boot_run or self.needs_confirmation(task)) and self._expects_own_manager():
             return "is waiting for this node's manager to start"
         if reason := self._why_manager_is_needed(task, pending):
             return reason
@@ -275,7 +279,9 @@ class LocalRestarts:
         return ""
 
     def _why_manager_is_needed(self, task: api.Task, pending: _Exit) -> str:
-        if self.may_have_moved(task):
+        if self.needs_confirmation(task):
+            if may_resume(task):
+                return "is waiting up to 30 seconds for a manager"
             return "needs a manager because it may have been moved to another node"
         if missing := self._missing(task):
             return f"needs {missing} from a manager"
@@ -284,7 +290,7 @@ class LocalRestarts:
         return ""
 
     def _awaits_payloads(self, task: api.Task) -> bool:
-        return self.expects_payloads and task.id in self._exits and tasks.cannot_move(task)
+        return self.expects_payloads and task.id in self._exits and may_resume(task)
 
     def _is_starting(self, manager: TaskManager) -> bool:
         if pending := self._exits.get(manager.task.id):
@@ -314,11 +320,11 @@ class LocalRestarts:
             if manager.state.desired != api.TaskState.READY or tasks.belongs_to_job(task):
                 continue
             previous = _predecessor(task, self._managers.values())
-            if previous is None or self.may_have_moved(task) or node_loss.lease_seconds(task):
+            if previous is None or node_loss.lease_seconds(task):
                 continue
             backoff = tasks.start_time(task) - tasks.created(task)
             delay = max(backoff, defaults.restart_delay(task.spec))
-            has_waited = previous.status_age >= delay
+            has_waited = previous.status_age >= delay and not self.needs_confirmation(task)
             if has_waited and self._contact.is_outage(_REPLACEMENT_OUTAGE_SECONDS):
                 log.info("starting task without a manager", extra=fields(task=tasks.name(task)))
                 manager.start_locally()

@@ -52,6 +52,7 @@ from workers.agent.tasks.statuses import Statuses
 from workers.agent.tasks.task_db import TaskDb
 from workers.agent.tasks.task_manager import TaskManager
 from workers.agent.tasks.task_steps import Call
+from workers.common.resumption import may_resume
 
 log = get_logger(__name__)
 
@@ -193,10 +194,10 @@ class TaskSet:
         self.contact.connected()
 
     def missing_payloads(self) -> set[str]:
-        """Return the IDs of the secrets and configs that pinned and global tasks lack."""
+        """Return the IDs of the secrets and configs that tasks lack in order to resume."""
         needed = {
             payload_id
-            for task in filter(tasks.cannot_move, self.assigned())
+            for task in filter(may_resume, self.assigned())
             if tasks.is_wanted_job(task) or TaskLabel.AWAITS_BOOT.read(task)
             for payload_id in tasks.payload_ids(task)
         }
@@ -438,7 +439,7 @@ class TaskSet:
         """Keep a task from running alongside its predecessor or replacement, or unisolated."""
         task = starting.task
         while (
-            self.restarts.may_have_moved(task)
+            self.restarts.needs_confirmation(task)
             or self.contact.is_removed
             or self._awaits_local_boot_job(task)
             or any(
@@ -533,7 +534,7 @@ class TaskSet:
             configs[reference.config_id]
             for task in (self.assigned() if configs else ())
             for reference in task.spec.container.configs
-            if reference.config_id in configs and tasks.cannot_move(task)
+            if reference.config_id in configs and may_resume(task)
         )
 
     def _is_volume_in_use(self, volume_id: str) -> bool:

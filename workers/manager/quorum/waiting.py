@@ -27,6 +27,7 @@ from swarmd.security.certificates import NodeCertificates
 from swarmd.state.state_dir import StateDir
 from swarmd.store.etcd import EtcdClient, local_copy
 from swarmd.store.rows import decode_row
+from workers.common.resumption import may_resume
 from workers.manager.addresses import AdvertiseAddress
 from workers.manager.apis.health import RAFT, HealthServicer
 from workers.manager.quorum.addresses import AddressBook, AddressExchange
@@ -62,9 +63,7 @@ class LocalStore(LocalStoreServicer):
             payload_id
             for task in objects
             # After a clean shutdown, the replacement of a pinned task has no node yet.
-            if isinstance(task, api.Task)
-            and task.node_id in (node_id, "")
-            and tasks.cannot_move(task)
+            if isinstance(task, api.Task) and task.node_id in (node_id, "") and may_resume(task)
             for payload_id in tasks.payload_ids(task)
         }.intersection(ids)
         payloads = [item for item in objects if item.id in allowed]

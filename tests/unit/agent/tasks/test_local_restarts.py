@@ -24,10 +24,12 @@ from workers.agent.tasks.boots import Boot
 from workers.agent.tasks.config_cache import ConfigCache
 from workers.agent.tasks.task_db import TaskDb
 from workers.agent.tasks.task_set import TaskSet
+from workers.common.resumption import may_resume
 from workers.simulation.clock import SimulatedClock
 
 State = api.TaskState
 Policy = api.RestartPolicy
+VOLUME = api.Mount(type=api.Mount.VOLUME, source="data", target="/data")
 
 
 class Node:
@@ -270,10 +272,11 @@ async def test_replacement_waits_for_the_local_run_to_stop(tmp_path, is_listed):
 
 
 @virtual_time
-async def test_only_immovable_tasks_resume_after_a_shutdown(tmp_path):
+async def test_immovable_tasks_resume_at_once_after_a_shutdown(tmp_path):
     node = Node(tmp_path)
     pinned = make_task("db", pin=True, condition=Policy.NONE, delay=times.duration(3600))
     assigned = [pinned, make_task("monitor", slot=0), make_task("web")]
+    assigned[2].service_annotations.labels["swarmd.node-loss"] = "never"
     async with node.agent(*assigned, connected=True):
         await node.shut_down()
         await node.assign(*(desired(task, State.SHUTDOWN) for task in assigned))
@@ -282,17 +285,85 @@ async def test_only_immovable_tasks_resume_after_a_shutdown(tmp_path):
     async with node.agent():
         assert node.starts(*assigned) == [2, 2, 1]
         assert conditions.local_restarts(node.status(pinned)) == 0
+        await asyncio.sleep(60)
         assert node.tasks.restarts.waiting() == [
             "web.1 needs a manager because it may have been moved to another node"
         ]
 
 
-@pytest.mark.parametrize(("is_alone", "starts"), [(True, 2), (False, 1)])
+@pytest.mark.parametrize(
+    ("labels", "mount", "expected"),
+    [
+        ({}, None, True),
+        ({"swarmd.node-loss": "replace", "swarmd.node-loss.delay": "5m"}, None, True),
+        ({}, api.Mount(type=api.Mount.BIND, source="/etc/app", readonly=True), True),
+        ({}, api.Mount(type=api.Mount.TMPFS), True),
+        ({}, api.Mount(type=api.Mount.BIND, source="/srv/uploads"), False),
+        ({}, api.Mount(type=api.Mount.CLUSTER, source="data", readonly=True), False),
+        ({"swarmd.writable-path": "/srv/uploads"}, None, False),
+        ({"swarmd.state-directory": "app"}, None, False),
+        ({"swarmd.node-loss": "at-most-one"}, None, False),
+    ],
+)
+def test_only_replicas_that_may_run_twice_resume(labels, mount, expected):
+    task = make_task()
+    task.spec.container.image = "host"
+    task.service_annotations.labels.update(labels)
+    task.spec.container.mounts.extend([mount] if mount else [])
+    assert may_resume(task) == expected
+
+
+def test_jobs_and_one_off_tasks_do_not_resume():
+    job, one_off = make_task(), make_task()
+    job.job_iteration.SetInParent()
+    one_off.service_id = ""
+    assert not may_resume(job)
+    assert not may_resume(one_off)
+
+
+@virtual_time
+async def test_movable_tasks_resume_in_order_with_their_secrets_and_configs(tmp_path):
+    node, secret, config = Node(tmp_path), builders.secret("key"), builders.config("a")
+    web, cache = make_task("web", depends_on="cache=healthy"), make_task("cache")
+    web.spec.container.secrets.add(secret_id=secret.id, secret_name="key")
+    cache.spec.container.configs.add(config_id=config.id, config_name="a")
+    async with node.agent(secret, config, web, cache):
+        await node.shut_down()
+    node.engine.overrides[cache.id] = TaskBehaviour(start_hangs=True)
+    async with node.agent():
+        assert node.tasks.missing_payloads() == {secret.id}
+        node.tasks.add_payloads([secret], [])
+        await asyncio.sleep(25)
+        assert node.starts(web, cache) == [1, 2]
+        await asyncio.sleep(30)
+        assert node.starts(web, cache) == [2, 2]
+
+
+@virtual_time
+async def test_prepared_replacement_starts_after_a_boot(tmp_path):
+    node, old, new = Node(tmp_path), make_task(), desired(make_task(), State.READY)
+    async with node.agent(old, connected=True):
+        await node.exit(old)
+        await node.assign(desired(old, State.SHUTDOWN), new)
+        await asyncio.sleep(1)
+    node.boot_time = node.clock.now()
+    async with node.agent():
+        assert node.starts(old, new) == [1, 0]
+        await asyncio.sleep(25)
+        assert node.starts(old, new) == [1, 1]
+
+
+@pytest.mark.parametrize(
+    ("is_alone", "mounts", "starts"), [(True, [VOLUME], 2), (False, [VOLUME], 1), (False, [], 2)]
+)
 @pytest.mark.parametrize("manager_failed", [True, False])
 @virtual_time
-async def test_only_node_resumes_movable_tasks(tmp_path, is_alone, manager_failed, starts):
+async def test_movable_task_resumes_once_a_manager_is_overdue(
+    tmp_path, is_alone, mounts, manager_failed, starts
+):
     node, task = Node(tmp_path), make_task()
     node.is_alone = is_alone
+    task.spec.container.mounts.extend(mounts)
     async with node.agent(task, connected=True):
         await node.shut_down()
     async with node.agent():
@@ -305,7 +376,7 @@ async def test_only_node_resumes_movable_tasks(tmp_path, is_alone, manager_faile
 
 @pytest.mark.parametrize(("reboots", "starts"), [(False, 2), (True, 1)])
 @virtual_time
-async def test_pending_restart_of_a_movable_task_ends_with_a_reboot(tmp_path, reboots, starts):
+async def test_pending_restart_of_a_movable_task_waits_after_a_reboot(tmp_path, reboots, starts):
     node, task = Node(tmp_path), make_task(delay=times.duration(5))
     async with node.agent(task):
         await node.exit(task, then=1)
