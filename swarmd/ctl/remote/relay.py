@@ -19,7 +19,7 @@ from swarmd.backoff import Backoff
 from swarmd.ctl.output.table import printable_text
 from swarmd.ctl.remote.dial_stdio import copy, send_all
 from swarmd.ctl.remote.hosts import Host
-from swarmd.ctl.remote.ssh import LoginDroppedError, Session, runtime_directory
+from swarmd.ctl.remote.ssh import PACER, LoginDroppedError, Session, runtime_directory
 from swarmd.errors import UnavailableError
 
 _LOGIN_SECONDS: Final = 120.0  # sshd's default LoginGraceTime, which includes prompts
@@ -44,6 +44,7 @@ class Relay:
         self._api = api
         self._batch_seconds = batch_seconds
         self._sessions: set[Session] = set()
+        self._errors: dict[Host, str] = {}
         self._lock = threading.Lock()
         self._is_closed = False
         self._stop, self._stopped = socket.socketpair()
@@ -104,10 +105,15 @@ class Relay:
         """Open a session on the first manager that accepts it, or raise UnavailableError."""
         errors: list[str] = []
         for host in sorted(self._hosts, key=_last_failure):
+            # The client repeats its request, and the first one of a command is never delayed.
+            if self.ready.done() and PACER.claim(host, can_wait=False):
+                errors.append(f"{host.label}: {self._errors.get(host, 'waiting to reconnect')}")
+                continue
             try:
                 session, address = self._log_in(host)
             except UnavailableError as error:
                 self._record_failure(host)
+                self._errors[host] = str(error)
                 errors.append(f"{host.label}: {error}")
                 continue
             for text in () if self._batch_seconds else errors:
@@ -119,7 +125,7 @@ class Relay:
     def _log_in(self, host: Host) -> tuple[Session, str]:
         """Open a session, and retry if sshd drops it because many commands start at once."""
         backoff = Backoff(0.2, 2.0, SystemRandom())
-        while not self._batch_seconds and backoff.failures < _LOGIN_RETRIES:
+        while not (self._batch_seconds or self.ready.done()) and backoff.failures < _LOGIN_RETRIES:
             with contextlib.suppress(LoginDroppedError):
                 return self._open(host)
             time.sleep(backoff.next())
@@ -132,10 +138,13 @@ class Relay:
             session = Session(host, self._api, batch=bool(self._batch_seconds))
             self._sessions.add(session)
         try:
-            return session, session.wait_ready(self._batch_seconds or _LOGIN_SECONDS)
+            address = session.wait_ready(self._batch_seconds or _LOGIN_SECONDS)
         except UnavailableError:
+            PACER.record(host, is_shared=not session.has_failed_to_connect())
             self._close(session)
             raise
+        PACER.record(host, is_shared=True)
+        return session, address
 
     def _relay(self, client: socket.socket, session: Session) -> None:
         with client:

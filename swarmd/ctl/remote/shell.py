@@ -13,7 +13,9 @@ from swarmd.ctl.remote.hosts import Host
 from swarmd.errors import PermissionDeniedError, SwarmError, UnavailableError
 
 _MARKER: Final = "swarmctl-script-started"
-_AS_ROOT: Final = '[ "$(id -u)" = 0 ] || set -- sudo -n -- "$@"; exec "$@"'
+_AS_ROOT: Final = (
+    '[ "$(id -u)" = 0 ] || set -- sudo -n -- env "SSH_CONNECTION=$SSH_CONNECTION" "$@"; exec "$@"'
+)
 _PREAMBLE: Final = (
     f"exec 2>&1; echo {_MARKER}; export PATH=$PATH:/usr/local/bin:/usr/sbin:/sbin"
     " DEBIAN_FRONTEND=noninteractive; "
@@ -45,11 +47,13 @@ class Shell:
     ) -> Result:
         """Run a script with `sh -e`. Raise UnavailableError if the connection fails.
 
-        Other users can read the script in the process list, so pass secrets in `stdin`.
+        Other users can read the script in the process list, so pass secrets in `stdin`. After a
+        failed connection, the next call for that host pauses first, so callers can simply retry.
         """
         command = ["sh", "-c", _AS_ROOT, "sh", "sh", "-ec", _PREAMBLE + script]
         if self.host:
             command = ssh.command_line(self.host, shlex.join(command))
+            await asyncio.sleep(ssh.PACER.claim(self.host, can_wait=True))
         # A shared connection outlives this ssh, and would keep a pipe open.
         with tempfile.TemporaryFile() as errors:
             pipe = asyncio.subprocess.PIPE
@@ -61,7 +65,7 @@ class Shell:
             try:
                 process.stdin.write(stdin)
                 process.stdin.close()
-                output = await _read_output(process.stdout, on_line)
+                has_started, output = await _read_output(process.stdout, on_line)
                 status = await process.wait()
                 with contextlib.suppress(ConnectionError):  # asyncio would log unread input
                     await process.stdin.wait_closed()
@@ -70,14 +74,17 @@ class Shell:
                     with contextlib.suppress(ProcessLookupError, PermissionError):
                         process.terminate()
                         await process.wait()
-            messages = ssh.read_messages(errors).strip()
-        if self.host and status == ssh.FAILED and (messages or output is None):
-            advice = ssh.advise(self.host, messages)
-            raise UnavailableError(with_output(f"{self.label}: {advice}", messages))
-        if output is None:
+            messages = ssh.join_messages(ssh.read_messages(errors), "" if has_started else output)
+            is_shared = status != ssh.FAILED and not ssh.has_own_connection(errors)
+        if self.host:
+            ssh.PACER.record(self.host, is_shared=is_shared)
+            if status == ssh.FAILED and (messages or not has_started):
+                advice = ssh.advise(self.host, messages)
+                raise UnavailableError(with_output(f"{self.label}: {advice}", messages))
+        if not has_started:
             problem = (
-                f"{self.label}: cannot run commands as root: use root, or an account that has sudo"
-                " without a password and no forced command"
+                f"{self.label}: cannot run commands as root: the account needs a shell without a"
+                " forced command and, unless it is root, sudo without a password"
             )
             raise PermissionDeniedError(with_output(problem, messages))
         return Result(status, output)
@@ -98,9 +105,9 @@ def with_output(problem: str, output: str) -> str:
 
 async def _read_output(
     stream: asyncio.StreamReader, on_line: Callable[[str], None] | None
-) -> str | None:
-    """Return what follows the output of the shell's start-up files, or None if nothing ran."""
-    output: bytearray | None = None
+) -> tuple[bool, str]:
+    """Return whether the script has started, and its output or else that of the login."""
+    has_started, output = False, bytearray()
     while not stream.at_eof():
         try:
             line = await stream.readuntil()
@@ -108,11 +115,11 @@ async def _read_output(
             line = error.partial
         except asyncio.LimitOverrunError as error:
             line = await stream.read(error.consumed)
-        if output is None:
-            output = bytearray() if line.endswith(f"{_MARKER}\n".encode()) else None
+        if not has_started and line.endswith(f"{_MARKER}\n".encode()):
+            has_started, output = True, bytearray()
         elif line:
             output += line
             del output[:-_MAX_OUTPUT_BYTES]
-            if on_line:
+            if on_line and has_started:
                 on_line(line.decode(errors="replace").rstrip())
-    return None if output is None else output.decode(errors="replace").strip()
+    return has_started, output.decode(errors="replace").strip()

@@ -8,7 +8,9 @@ import socket
 import stat
 import subprocess
 import tempfile
+import threading
 import time
+from collections.abc import Callable
 from hashlib import sha256
 from pathlib import Path
 from typing import IO, Final
@@ -26,10 +28,16 @@ _DEFAULTS: Final = {
     "connecttimeout": (("none",), "-oConnectTimeout=10"),
     # Debian's default is 300 with BatchMode.
     "serveraliveinterval": (("0", "300"), "-oServerAliveInterval=5"),
+    # Without these, each session is a new connection. "true" also shares nothing between commands.
+    "controlmaster": (("false", "true"), "-oControlMaster=auto"),
+    "controlpersist": (("no",), "-oControlPersist=60"),
 }
-_PERSIST_SECONDS: Final = 60
+_DEFAULT_PORT: Final = 22
 _MAX_DIRECTORY_CHARS: Final = 60  # leaves room for ssh's temporary name in a socket address
 _NOTICE_SECONDS: Final = 2.0
+# `ufw limit` rejects the sixth connection in 30 seconds. It counts a rejected one twice, so a
+# lockout ends only if at most two attempts precede the next one within that time.
+PAUSE_SECONDS: Final = 11.0
 _MAX_GREETING_BYTES: Final = 1 << 20
 _GREETING: Final = re.compile(re.escape(MARKER).encode() + rb" (ok|error) (.*)\n")
 FAILED: Final = 255
@@ -53,13 +61,51 @@ _ADVICE: Final = {
     " that user's authorized_keys (test with `{ssh}`)",
     "Could not resolve hostname": "cannot resolve the host name: check the address and"
     " ~/.ssh/config",
-    "Connection refused": "connection refused: check the port, and that sshd is running",
+    "Connection refused": "connection refused: check the port, and that sshd is running; a"
+    " firewall that limits connections needs a pause of 30 seconds",
     "": "the SSH connection failed: test it with `{ssh}`",
 }
 
 
 class LoginDroppedError(UnavailableError):
     """The server closed the connection without a reason, as sshd does beyond MaxStartups."""
+
+
+class Pacer:
+    """Keep this process below the rate at which firewalls accept new SSH connections.
+
+    Sessions on a shared connection do not count. Any other attempt is followed by a pause.
+    """
+
+    def __init__(self, now: Callable[[], float]) -> None:
+        self._now = now
+        self._paused_until: dict[tuple[str, int], float] = {}
+        self._lock = threading.Lock()
+
+    def claim(self, host: Host, *, can_wait: bool) -> float:
+        """Return the seconds until the next attempt, which is reserved unless it is too late."""
+        with self._lock:
+            if (until := self._paused_until.get(_server(host))) is None:
+                return 0
+            delay = max(until - self._now(), 0)
+            if can_wait or not delay:
+                self._paused_until[_server(host)] = self._now() + delay + PAUSE_SECONDS
+            return delay
+
+    def record(self, host: Host, *, is_shared: bool) -> None:
+        """Note whether an attempt has left a connection that the next one can use."""
+        with self._lock:
+            if is_shared:
+                self._paused_until.pop(_server(host), None)
+            else:
+                self._paused_until.setdefault(_server(host), self._now() + PAUSE_SECONDS)
+
+
+PACER: Final = Pacer(time.monotonic)
+
+
+def _server(host: Host) -> tuple[str, int]:
+    return host.name, host.port or _DEFAULT_PORT
 
 
 def runtime_directory() -> Path:
@@ -142,6 +188,10 @@ class Session:
             raise UnavailableError(text)
         return text
 
+    def has_failed_to_connect(self) -> bool:
+        """After `wait_ready` has failed, return whether the cause was SSH, and not the API."""
+        return self._process.poll() == FAILED
+
     def was_dropped(self) -> bool:
         """After the end of the output, return whether SSH failed, rather than the API closing."""
         return self._wait() != 0
@@ -165,7 +215,7 @@ class Session:
 
     def _describe_failure(self, output: bytes) -> str:
         status = self._wait()
-        messages = read_messages(self._stderr).strip() or output.decode(errors="replace").strip()
+        messages = join_messages(read_messages(self._stderr), output.decode(errors="replace"))
         if status == FAILED:
             advice = advise(self.host, messages)
         elif status == _NOT_FOUND:
@@ -188,8 +238,22 @@ def command_line(host: Host, remote_command: str, *, batch: bool = False) -> lis
 
 def read_messages(stderr: IO[bytes]) -> str:
     """Return what ssh has written to the file so far."""
+    return _SHARING_NOTICE.sub("", _read(stderr))
+
+
+def has_own_connection(stderr: IO[bytes]) -> bool:
+    """Return whether ssh has reported that it cannot use the shared connection."""
+    return bool(_SHARING_NOTICE.search(_read(stderr)))
+
+
+def _read(stderr: IO[bytes]) -> str:
     text = os.pread(stderr.fileno(), _MAX_GREETING_BYTES, 0).decode(errors="replace")
-    return _SHARING_NOTICE.sub("", text.replace("\r", ""))
+    return text.replace("\r", "")
+
+
+def join_messages(errors: str, output: str) -> str:
+    """Combine both streams of a failed login. A cloud image names its user on standard output."""
+    return f"{errors.strip()}\n{output.strip()}".strip()
 
 
 def advise(host: Host, messages: str) -> str:
@@ -221,6 +285,4 @@ def _choose_defaults(host: Host) -> list[str]:
         # Unlike ssh's %C, this separates hosts that differ only in their jump host, key or agent.
         key = sha256(result.stdout + os.environb.get(b"SSH_AUTH_SOCK", b"")).hexdigest()[:20]
         options += ["-oControlMaster=auto", f"-oControlPath={runtime_directory() / key}"]
-        if config.get("controlpersist") == "no":
-            options.append(f"-oControlPersist={_PERSIST_SECONDS}")
     return options

@@ -370,6 +370,7 @@ def test_host_key_errors_name_the_fix(site: Site):
             "too old for remote access",
         ),
         ("echo Account disabled; exit 3", "Account disabled"),
+        ("echo Banner >&2; echo Please login as admin; exit 142", "Please login as admin"),
     ],
 )
 def test_remote_shell_setup(site: Site, bashrc: str, message: str):
