@@ -17,16 +17,43 @@ _AR_MAGIC: Final = b"!<arch>\n"
 _AR_HEADER_BYTES: Final = 60
 _AR_SIZE: Final = slice(48, 58)
 _LOCK_SECONDS: Final = 600
+_LOCK_FILES: Final = "/var/(lib|cache)/(dpkg|apt/.*)/lock"
 
-# The timeout option does not cover the lock of the lists. Other failures of the update are ignored,
-# because the old lists may suffice.
-APT_INSTALL: Final = f"""
-apt_install() {{
-  for _ in $(seq {_LOCK_SECONDS}); do
-    case $(LC_ALL=C apt-get -qq update 2>&1) in *"Could not get lock"*) sleep 1;; *) break;; esac
+# dpkg keeps an edited configuration file instead of failing at its prompt; the other two values are
+# its defaults. needrestart would restart swarmd's unit, and with it every task.
+APT_ENVIRONMENT: Final = f"""
+export DPKG_FORCE=confold,downgrade,security-mac NEEDRESTART_SUSPEND=1
+export APT_CONFIG=/run/swarmd-apt.conf
+printf '%sDPkg::Lock::Timeout "{_LOCK_SECONDS}";\\n' "" Binary::apt:: >"$APT_CONFIG"
+"""
+"""Makes apt wait for dpkg's lock, and never prompt."""
+
+# apt's timeout covers neither its own locks nor a direct call of dpkg. Automatic upgrades release
+# the locks between their steps, so one free moment is not enough after a wait.
+WAIT_FOR_APT: Final = f"""(
+  needed=1
+  for second in $(seq {_LOCK_SECONDS}); do
+    if holder=$(lslocks -nro COMMAND,PID,PATH | grep -Em 1 ' {_LOCK_FILES}'); then
+      set -- $holder
+      [ "$second" != 1 ] || echo "waiting for $1 (PID $2) to release $3"
+      needed=3
+    else
+      needed=$((needed - 1))
+      [ "$needed" != 0 ] || exit 0
+    fi
+    sleep 1
   done
-  NEEDRESTART_SUSPEND=1 apt-get install -qq --no-remove -o DPkg::Lock::Timeout={_LOCK_SECONDS} \\
-    -o DPkg::Use-Pty=0 -o DPkg::Options::=--force-confold "$@"
+  echo "timed out after {_LOCK_SECONDS} s: $1 (PID $2) still uses the package manager"
+  exit 1
+)"""
+"""A shell command that waits until no other program holds a lock of apt or dpkg."""
+
+# A failure of the update is ignored, because the old lists may suffice.
+APT_INSTALL: Final = f"""{APT_ENVIRONMENT}
+apt_install() {{
+  {WAIT_FOR_APT}
+  apt-get -qq update >/dev/null 2>&1 || true
+  apt-get install -qq --no-remove -o DPkg::Use-Pty=0 "$@"
 }}
 """
 """Defines the shell function `apt_install ARGUMENT...`, which never prompts."""
@@ -35,10 +62,9 @@ _INSTALL_DEBIAN: Final = f"""{APT_INSTALL}
 command -v apt-get >/dev/null || {{ echo "this host has no apt: use the .tar.gz bundle"; exit 1; }}
 apt_install --reinstall --allow-downgrades "$copy/swarmd.deb"
 """
-_INSTALL_BUNDLE: Final = f"""
-echo 'DPkg::Lock::Timeout "{_LOCK_SECONDS}";' >"$copy/apt.conf"
-tar -xzf "$copy/swarmd.tar.gz" -C "$copy" &&
-  APT_CONFIG="$copy/apt.conf" bash "$copy"/swarmd-*/install
+_INSTALL_BUNDLE: Final = f"""{APT_ENVIRONMENT}
+{WAIT_FOR_APT}
+tar -xzf "$copy/swarmd.tar.gz" -C "$copy" && bash "$copy"/swarmd-*/install
 """
 
 

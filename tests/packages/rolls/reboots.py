@@ -6,6 +6,7 @@ import pytest
 
 from tests.packages.manual import ADDRESSES, CURL, HAS_THREE_MANAGERS, POSTPONE_JOBS, placement
 from tests.packages.procedures import MAINTENANCE
+from tests.packages.real_hosts import LIMIT_SSH, REJECTED_LOGINS, hold_apt_locks
 from tests.packages.rolls.steps import (
     NEW_PACKAGE,
     ROLL,
@@ -47,7 +48,16 @@ def test_unsafe_reboots_are_refused(cloud, servers):
 
 
 def test_only_server_reboots_after_a_confirmation(cloud, servers):
+    """Its firewall limits SSH connections, apt is busy, and sshd starts late."""
+    servers[0].check(f"""{LIMIT_SSH}
+        mkdir /etc/systemd/system/ssh.service.d
+        printf '[Service]\\nExecStartPre=sleep 8' >/etc/systemd/system/ssh.service.d/late.conf
+        {hold_apt_locks(until="grep -s waiting /run/swarmd-roll/output")}
+    """)
     output, rebooted = run_with_reboots(cloud, servers, f"echo y | {PATCH}")
+    servers[0].check("rm /etc/systemd/system/ssh.service.d/late.conf")
+    assert "| waiting for python3" in output
+    assert servers[0].check(REJECTED_LOGINS) == "0"
     assert "down during the reboot: shop_db.1, shop_web.1, shop_web.2" in output
     assert rebooted == ["node1"]
     assert "book" in cloud.client.check(request(ADDRESSES[0]))

@@ -1,17 +1,17 @@
 """Run a roll's commands on a host, and reboot it."""
 
+import re
 import shlex
 from typing import Final
 
 from swarmd.ctl.remote.shell import Shell, with_output
 from swarmd.ctl.servers.logins import READ_BOOT_ID, NodeHost
+from swarmd.ctl.servers.packages import APT_ENVIRONMENT, WAIT_FOR_APT
 from swarmd.ctl.servers.waiting import report, wait_until_clear
 from swarmd.errors import PermissionDeniedError, SwarmError, UnavailableError
 
 _DIRECTORY: Final = "/run/swarmd-roll"
-# dpkg keeps an edited configuration file instead of failing at its prompt; the other two values are
-# its defaults. needrestart would restart swarmd's unit, and with it every task.
-_UNATTENDED: Final = "DPKG_FORCE=confold,downgrade,security-mac NEEDRESTART_SUSPEND=1"
+_USES_APT: Final = re.compile(r"\b(apt|aptitude|dpkg|unattended-upgrades?)\b")
 _KILLED: Final = 128
 
 
@@ -21,9 +21,11 @@ async def run(shell: Shell, title: str, script: str, key: str) -> None:
     The script outlives a killed client, so that no package is left half installed. The next client
     waits for it.
     """
+    if _USES_APT.search(script):
+        script = f"{WAIT_FOR_APT} && exec sh -c {shlex.quote(script)}"
     once = shlex.join(("sh", "-c", '[ -e "$1" ] || { sh -c "$2" && touch "$1"; }', "sh"))
     detached = f"""
-        export {_UNATTENDED}
+        {APT_ENVIRONMENT}
         mkdir -p -m 700 {_DIRECTORY}
         flock -n {_DIRECTORY}/lock true || echo "waiting for the previous roll's command"
         flock {_DIRECTORY}/lock truncate -s 0 {_DIRECTORY}/output
