@@ -1,7 +1,8 @@
 """Debian servers in an isolated network that is laid out like a cloud's.
 
 The servers are in 10.0.0.0/24 and have only a default route. Their name server and Python package
-index are in the next subnet, and the client is outside the private block.
+index are in the next subnet, and the client is outside the private block. A server can also have a
+public interface, which then has the default route and drops packets from private addresses.
 """
 
 import contextlib
@@ -18,6 +19,7 @@ CLIENT = "203.0.113.2"
 NAME_SERVER = "10.0.1.2"
 INDEX = "index.example.com"
 _GATEWAY = "10.0.0.254"
+_PUBLIC_GATEWAY = "198.51.100.254"
 
 
 class Cloud(contextlib.ExitStack):
@@ -32,6 +34,7 @@ class Cloud(contextlib.ExitStack):
         self._dist = dist
         self._directory = directory
         self._power: dict[SystemdSystem, contextlib.ExitStack] = {}
+        self._public: set[SystemdSystem] = set()
 
     def start_network(self) -> None:
         tree = self._copy(self._image, "router")
@@ -41,7 +44,9 @@ class Cloud(contextlib.ExitStack):
             self._router,
             "link add lan address 02:00:00:00:01:00 up type bridge",
             f"link add wan up type veth peer eth0 netns {self.client.init.pid}",
+            "link add public address 02:00:00:00:03:00 up type bridge",
             f"address add {_GATEWAY}/24 dev lan",
+            f"address add {_PUBLIC_GATEWAY}/24 dev public",
             f"address add {NAME_SERVER}/32 dev lo",
             "address add 203.0.113.1/24 dev wan",
         )
@@ -77,7 +82,9 @@ class Cloud(contextlib.ExitStack):
         """)
         self._router.wait(f"curl {NAME_SERVER}:8000")
 
-    def add_server(self, name: str, address: str, image: Path | None = None) -> SystemdSystem:
+    def add_server(
+        self, name: str, address: str, image: Path | None = None, *, public: str = ""
+    ) -> SystemdSystem:
         """Boot a server from the base image, or from a copy of another server's files."""
         tree = self._copy(image or self._image, name)
         settings = {
@@ -90,21 +97,34 @@ class Cloud(contextlib.ExitStack):
             "systemd/network/eth0.network": "[Match]\nName=eth0\n[Network]\nIPv6AcceptRA=no\n"
             f"Address={address}/24\nGateway={_GATEWAY}\nDNS={NAME_SERVER}",
         }
+        if public:
+            settings["systemd/network/eth0.network"] = (
+                f"[Match]\nName=eth0\n[Network]\nIPv6AcceptRA=no\nAddress={address}/24\n"
+                f"DNS={NAME_SERVER}\n[Route]\nDestination=10.0.0.0/16\nGateway={_GATEWAY}"
+            )
+            settings["systemd/network/eth1.network"] = (
+                f"[Match]\nName=eth1\n[Network]\nIPv6AcceptRA=no\nAddress={public}/24\n"
+                f"Gateway={_PUBLIC_GATEWAY}\nIPv4ReversePathFilter=strict"
+            )
         for path, text in settings.items():
             (tree / "etc" / path).write_text(f"{text}\n")
         (tree / "etc/resolv.conf").unlink(missing_ok=True)
         (tree / "etc/resolv.conf").symlink_to("../run/systemd/resolve/stub-resolv.conf")
         server = SystemdSystem(tree, self._dist)
         self._power[server] = self.enter_context(contextlib.ExitStack())
+        if public:
+            self._public.add(server)
         self.power_on(server)
         server.check("systemctl enable --now systemd-networkd systemd-networkd-wait-online")
         return server
 
     def power_on(self, server: SystemdSystem, *, wait: bool = True) -> None:
         pid = self._power[server].enter_context(server).init.pid
-        mac = f"02:00:00:00:00:{list(self._power).index(server):02x}"
-        link = f"link add port{pid} up master lan type veth peer eth0 address {mac} netns {pid}"
-        _configure_links(self._router, link)
+        number = list(self._power).index(server)
+        for index, (port, bridge) in enumerate(self._ports(server).items()):
+            peer = f"eth{index} address 02:00:00:{index:02x}:00:{number:02x} netns {pid}"
+            link = f"link add {port} up master {bridge} type veth peer {peer}"
+            _configure_links(self._router, link)
         if wait:
             server.wait_for_boot()
 
@@ -121,19 +141,26 @@ class Cloud(contextlib.ExitStack):
     def _unplug(self, server: SystemdSystem) -> None:
         self._power[server].close()
         # The network namespace can outlive its processes, and would keep the server's addresses.
-        with contextlib.suppress(subprocess.CalledProcessError):
-            _configure_links(self._router, f"link del port{server.init.pid}")
+        for port in self._ports(server):
+            with contextlib.suppress(subprocess.CalledProcessError):
+                _configure_links(self._router, f"link del {port}")
+
+    def _ports(self, server: SystemdSystem) -> dict[str, str]:
+        """Map the router's end of each of the server's links to its bridge."""
+        public = {f"pub{server.init.pid}": "public"} if server in self._public else {}
+        return {f"port{server.init.pid}": "lan", **public}
 
     def cut_power(self, server: SystemdSystem) -> None:
         """Kill all of the server's processes. The page cache is shared, so it is not lost."""
-        _configure_links(self._router, f"link del port{server.init.pid}")
+        _configure_links(self._router, *(f"link del {port}" for port in self._ports(server)))
         self._power[server].close()
 
     @contextlib.contextmanager
     def disconnected(self, server: SystemdSystem) -> Iterator[None]:
-        _configure_links(self._router, f"link set port{server.init.pid} nomaster")
+        ports = self._ports(server)
+        _configure_links(self._router, *(f"link set {port} nomaster" for port in ports))
         yield
-        _configure_links(self._router, f"link set port{server.init.pid} master lan")
+        _configure_links(self._router, *(f"link set {port} master {ports[port]}" for port in ports))
 
     def destroy(self, server: SystemdSystem) -> None:
         """Cut the server's power and discard its disk."""

@@ -1,11 +1,13 @@
 """Grow one Debian 13 server into three managers with `swarmctl node add`, through a real sshd.
 
-The tests run in order and share one cluster.
+Each server has a public default route, and limits SSH connections. The tests run in order and share
+one cluster.
 """
 
 import pytest
 
 from tests.packages.manual import ADDRESSES, HAS_THREE_MANAGERS
+from tests.packages.real_hosts import LIMIT_SSH, REJECTED_LOGINS, hold_apt_locks
 from tests.packages.ssh_access import INSTALL_SSH, allow_login
 from tests.support.doc_page import DocPage
 
@@ -16,6 +18,7 @@ pytestmark = pytest.mark.usefixtures("stop_after_a_failure")
 ADD_SECOND, ADD_THIRD = (f"cd /srv/dist; {line}" for line in ADD_MANAGERS.splitlines())
 ADD_AS_ADMIN = "swarmctl node add ssh://admin@10.0.0.3"
 SNAPSHOT = "cat /var/log/dpkg.log; ls /opt/swarmd/releases; pgrep -f 'swarmd ru[n]'; ls /var/tmp"
+ADDRESS = "swarmctl node inspect --format '{{.Status.Addr}} {{.ManagerStatus.Addr}}'"
 # The pattern does not match itself.
 WATCH_COMMAND_LINES = """systemd-run -u watch sh -c \
   'while sleep 0.1; do pgrep -af "SWMTK[N]" >>/run/tokens; done'"""
@@ -29,14 +32,20 @@ def layered():
 @pytest.fixture(scope="module")
 def servers(cloud):
     template = cloud.add_server("template", "10.0.0.9")
-    template.check(f"{INSTALL_SSH}; apt install python3-venv nftables; rm -r /var/lib/apt/lists")
+    template.check(f"{INSTALL_SSH}; apt install python3-venv nftables")
+    template.check(f"{LIMIT_SSH}\nrm -r /var/lib/apt/lists")
     cloud.power_off(template)
-    servers = [cloud.add_server(f"node{n}", ADDRESSES[n - 1], template.tree) for n in (1, 2, 3)]
+    servers = [
+        cloud.add_server(f"node{n}", ADDRESSES[n - 1], template.tree, public=f"198.51.100.{n}")
+        for n in (1, 2, 3)
+    ]
     servers[0].check("apt update; apt install /srv/dist/*.deb; systemctl enable --now swarmd")
     for server, address in zip(servers, ADDRESSES, strict=True):
         allow_login(servers[0], server, address)
         server.check(WATCH_COMMAND_LINES)
     allow_login(servers[0], servers[2], ADDRESSES[2], "admin")
+    # On its own, this setting shares no connection.
+    servers[0].check("echo 'ControlPath ~/.ssh/%C' >~/.ssh/config")
     return servers
 
 
@@ -67,8 +76,17 @@ def test_unsuitable_host_is_refused(servers, node1):
     assert "has the hostname node1" in refusal(servers, ADD_THIRD)
     servers[2].check("hostname node3")
     node1.check(block("tcp dport 4242"))
-    assert "cannot connect to a manager at 10.0.0.1:4242" in refusal(servers, ADD_THIRD)
+    assert "a manager at 198.51.100.1:4242, 10.0.0.1:4242" in refusal(servers, ADD_THIRD)
     node1.check("nft delete table inet test")
+
+
+def test_advice_of_a_cloud_image_is_shown(servers):
+    servers[1].check("""
+        sed -i.old 's/^/command="echo Please login as admin;echo;exit 142" /' ~/.ssh/authorized_keys
+    """)
+    assert "Please login as admin" in refusal(servers, ADD_SECOND)
+    servers[1].check("mv ~/.ssh/authorized_keys{.old,}")
+    servers[0].check("ssh -O exit root@10.0.0.2")
 
 
 def test_rerun_completes_the_work_of_a_killed_client(servers, node1):
@@ -82,6 +100,16 @@ def test_rerun_completes_the_work_of_a_killed_client(servers, node1):
         "Warning: 2 managers tolerate no more failures than 1: add another one",
         "node2 is ready as a manager: the cluster has 2 nodes and 2 managers",
     ]
+
+
+def test_managers_use_the_named_network_after_a_reboot(cloud, servers, node1):
+    cloud.power_off(servers[1])
+    cloud.power_on(servers[1])
+    node1.wait("[ $(swarmctl node ls | grep -cE 'Ready.*(Leader|Reachable)') = 2 ]")
+    assert node1.check("swarmctl node check") == "all 2 nodes can reach each other"
+    assert node1.check(f"{ADDRESS} node2") == "10.0.0.2 10.0.0.2:4242"
+    assert "198.51.100" not in node1.check("ss -Htn state established; bridge fdb")
+    servers[1].check(WATCH_COMMAND_LINES)
 
 
 def test_failed_join_leaves_no_token_and_no_cluster(servers, node1):
@@ -107,7 +135,9 @@ def test_member_of_another_cluster_is_refused(servers):
 
 def test_worker_gets_nginx_if_the_proxy_selects_it(servers, node1):
     node1.run("swarmctl proxy enable --constraint node.hostname==node3")
+    servers[2].check(hold_apt_locks(until='pgrep -f "nginx.servic[e]" && sleep 3'))
     assert "node3 is ready as a worker" in node1.check(ADD_AS_ADMIN)
+    assert node1.check("swarmctl node inspect --format '{{.Status.Addr}}' node3") == ADDRESSES[2]
     servers[2].check("curl -s localhost")
     assert "ssh://admin@10.0.0.3" in node1.check("swarmctl node inspect node3")
 
@@ -148,6 +178,10 @@ def test_no_token_or_copy_remains(servers):
         assert server.check("cat /run/tokens; find /var/tmp -name 'swarmd-package*'") == ""
         assert "SWMTKN" not in server.check("journalctl")
         assert server.run("grep -rl SWMTKN /etc /var/lib/swarmd /var/tmp /tmp") == (1, "")
+
+
+def test_firewall_has_rejected_no_login(servers):
+    assert [server.check(REJECTED_LOGINS) for server in servers] == ["0"] * 3
 
 
 def test_only_swarmd_starts_at_boot(cloud, servers):

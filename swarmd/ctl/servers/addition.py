@@ -17,7 +17,7 @@ from swarmd.ctl.output.render import wrap_text
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.remote.hosts import Host
 from swarmd.ctl.remote.shell import Shell
-from swarmd.ctl.servers import admission, proxies, setup
+from swarmd.ctl.servers import admission, node_addresses, proxies, setup
 from swarmd.ctl.servers.logins import Logins
 from swarmd.ctl.servers.packages import Package
 from swarmd.ctl.servers.waiting import wait_until_clear
@@ -47,7 +47,9 @@ class Addition:
         package = self._select_package(server, package, members)
         address = ""
         if not server.identity:
-            address = await setup.first_reachable(self.shell, admission.join_addresses(members))
+            private = node_addresses.private_addresses(server.address, members)
+            addresses = dict.fromkeys([*admission.join_addresses(members), *private])
+            address = await setup.first_reachable(self.shell, list(addresses))
         own_id = server.identity and server.identity.node_id
         managers = list(filter(nodes.is_manager, members))
         if manager and own_id not in (node.id for node in managers):
@@ -58,8 +60,7 @@ class Addition:
             self._announce(f"Installing swarmd {package.version} on {self.shell.label}")
             await setup.install_swarmd(self.shell, package)
         if address:
-            self._announce(f"Joining the cluster at {address}")
-            await setup.join(self.shell, server, address, token)
+            await self._join(server, address, token, members)
         node = await self._start(server)
         hostname = node.description.hostname
         if hostname in await proxies.read_errors(self._control):
@@ -88,6 +89,22 @@ class Addition:
                 " work together, so upgrade the older nodes"
             )
         return package if version != server.version else None
+
+    async def _join(
+        self, server: setup.Server, address: str, token: str, members: list[api.Node]
+    ) -> None:
+        """Join on the named private network if possible, or else at this manager address."""
+        named, options = server.address, {}
+        private = node_addresses.private_addresses(named, members)
+        advertised = admission.join_addresses(members)
+        if private and set((await setup.find_sources(self.shell, advertised)).values()) != {named}:
+            reachable = await setup.find_sources(self.shell, [*private, *advertised], named)
+            if reachable.keys() >= set(private):
+                explicit = await setup.read_address_options(self.shell, server)
+                options = node_addresses.choose_options(named, members, reachable, explicit)
+                address = private[0]
+        self._announce(f"Joining the cluster at {address}")
+        await setup.join(self.shell, server, address, token, options)
 
     async def _find_shell(self, manager: api.Node) -> Shell:
         try:

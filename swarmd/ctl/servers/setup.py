@@ -1,22 +1,27 @@
 """Inspect a server, and install, join and start its node. Each step can be repeated."""
 
 import json
+import re
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, Final
 
 from swarmd import locations
 from swarmd.ctl.remote.shell import Shell
+from swarmd.ctl.servers.node_addresses import ADVERTISE, DATA_PATH, LISTEN
 from swarmd.ctl.servers.packages import APT_INSTALL, Package, stage, uninterrupted
 from swarmd.errors import FailedPreconditionError, UnavailableError
-from swarmd.rpc.sockets import split_host_port
+from swarmd.rpc.sockets import split_host_port, unmap_ipv4
 from swarmd.security.certificates import BadCertificateError, parse_chain, parse_identity
 from swarmd.security.identity import Identity
 from swarmd.state.state_dir import StateDir
 
 _DEBIAN_PACKAGES: Final = {"etcd": "etcd-server", "nginx": "nginx"}
+_ADDRESS_OPTION: Final = f"({ADVERTISE}|{DATA_PATH}|{LISTEN}) *= *[^ ,]*"
+_ANY_ADDRESS: Final = re.compile(r"((0\.0\.0\.0|\[::\])?:\d+)?")
 _INSPECT: Final = rf"""
 [ -d /run/systemd/system ] || {{ echo "systemd is not running: join this host manually"; exit 1; }}
 exec 2>/dev/null
@@ -25,6 +30,19 @@ echo "hostname=${{name:-$(uname -n)}}"
 echo "version=$(systemctl cat swarmd >/dev/null && swarmd --version | grep -oE '[0-9]+\.\S+')"
 echo "unit=$(systemctl is-enabled swarmd)"
 printf 'status=%s\n' "$(swarmd status --json | tr -d '\n')"
+echo "address=$(echo "$SSH_CONNECTION" | cut -d ' ' -f 3)"
+"""
+_FIND_SOURCES: Final = """
+import json, socket, sys
+from concurrent.futures import ThreadPoolExecutor
+source, targets = json.load(sys.stdin)
+def connect(target):
+    try:
+        with socket.create_connection(tuple(target), 5, source and (source, 0)) as connection:
+            return connection.getsockname()[0]
+    except OSError:
+        return ""
+print(json.dumps(list(ThreadPoolExecutor(len(targets)).map(connect, targets))))
 """
 
 
@@ -39,6 +57,8 @@ class Server:
     starts_at_boot: bool
     state_dir: StateDir
     identity: Identity | None
+    address: str = ""
+    """The host's own address that the login names, or "" if there is none."""
 
 
 async def inspect(shell: Shell) -> Server:
@@ -54,7 +74,18 @@ async def inspect(shell: Shell) -> Server:
         starts_at_boot=facts["unit"] == "enabled",
         state_dir=state_dir,
         identity=await _read_identity(shell, state_dir),
+        address=_named_address(shell, unmap_ipv4(facts["address"])),
     )
+
+
+def _named_address(shell: Shell, local: str) -> str:
+    """Return the address at which sshd was reached, unless NAT has replaced the named one."""
+    if shell.host is None:
+        return ""
+    try:
+        return local if ip_address(shell.host.name) == ip_address(local) else ""
+    except ValueError:  # a host name, or an alias in ~/.ssh/config
+        return local
 
 
 async def _read_identity(shell: Shell, state_dir: StateDir) -> Identity | None:
@@ -83,6 +114,30 @@ async def first_reachable(shell: Shell, addresses: Sequence[str]) -> str:
     )
 
 
+async def find_sources(shell: Shell, addresses: Sequence[str], source: str = "") -> dict[str, str]:
+    """Map each address that the host can connect to, from `source` if given, to the source.
+
+    This needs Python, which a host has once swarmd is installed.
+    """
+    request = json.dumps([source or None, list(map(split_host_port, addresses))]).encode()
+    script = shlex.join(("python3", "-Ic", _FIND_SOURCES))
+    sources = json.loads(await shell.check("connect to the managers", script, request))
+    return {address: used for address, used in zip(addresses, sources, strict=True) if used}
+
+
+async def read_address_options(shell: Shell, server: Server) -> set[str]:
+    """Return the options that select an address in the unit, the file or the saved options."""
+    files = (locations.SYSTEM.config, str(server.state_dir.root / "supervisord.conf"))
+    script = f"""
+        exec 2>/dev/null
+        {{ systemctl show -p Environment swarmd; grep -hv '^ *[#;]' {shlex.join(files)}; }} |
+          tr A-Z_ a-z- | tr -d "\\"'" | grep -oE '{_ADDRESS_OPTION}' || true
+    """
+    lines = (await shell.check("read the options", script)).replace(" ", "").split()
+    settings = (line.partition("=") for line in lines)
+    return {name for name, _, value in settings if not _ANY_ADDRESS.fullmatch(value)}
+
+
 async def install_swarmd(shell: Shell, package: Package) -> None:
     await _run(shell, "install swarmd", await stage(shell, package))
 
@@ -108,11 +163,14 @@ async def install_program(shell: Shell, name: str) -> None:
     await _run(shell, f"install {name}", script)
 
 
-async def join(shell: Shell, server: Server, address: str, token: str) -> None:
+async def join(
+    shell: Shell, server: Server, address: str, token: str, options: Mapping[str, str]
+) -> None:
     """Join a cluster. After a failure, the node neither retries nor keeps the token."""
+    flags = [f"--{name}={value}" for name, value in {"join-addr": address, **options}.items()]
     script = f"""
         trap {shlex.quote(shlex.join(("rm", "-f", str(server.state_dir.join_settings))))} EXIT
-        swarmd join --join-addr {shlex.quote(address)} --join-token-file - ||
+        swarmd join {shlex.join(flags)} --join-token-file - ||
           {{ systemctl stop swarmd; exit 1; }}
     """
     await _run(shell, "join the cluster", script, token.encode())

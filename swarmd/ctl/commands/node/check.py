@@ -23,7 +23,7 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.networks import CARRIER, NODES, OVERLAY, overlay_drivers
+from swarmd.api.networks import CARRIER, NODES, OVERLAY, overlay_drivers, shown_driver
 from swarmd.api.nodes import is_ready, why_unavailable
 from swarmd.api.scheduling import node_problems
 from swarmd.command_line.click_extensions import SwarmCommand
@@ -32,7 +32,9 @@ from swarmd.concurrency import OwnedTasks, time_limit, wait_any
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
+from swarmd.ctl.output.render import wrap_text
 from swarmd.ctl.output.table import printable
+from swarmd.ctl.servers import node_addresses
 
 _IMAGE: Final = "busybox"
 _TIMEOUT_SECONDS: Final = 60.0
@@ -216,7 +218,20 @@ async def check_connectivity(
             if terminated.done():
                 return 128 + terminated.result()
             has_failed |= work.result()
+    await _warn_about_public_traffic(control)
     return has_failed
+
+
+async def _warn_about_public_traffic(control: Control) -> None:
+    members = list(filter(is_ready, await list_all(control, "node")))
+    overlays = [
+        item for item in await list_all(control, "network") if shown_driver(item) == OVERLAY
+    ]
+    warning, fixes = node_addresses.describe_exposure(members, overlays)
+    if warning:
+        click.echo("\n".join(wrap_text(warning, "Warning: ")), err=True)
+    for fix in fixes:
+        click.echo(printable(f"  Fix: {fix}"), err=True)  # unwrapped, for pasting
 
 
 @contextlib.contextmanager
