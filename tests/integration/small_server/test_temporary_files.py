@@ -1,7 +1,8 @@
-"""In 512 MiB, tasks that fill their temporary directories affect no other program."""
+"""On a small server, an upload fits into /tmp, and full directories affect no other program."""
 
 import os
 import signal
+from pathlib import Path
 
 import pytest
 
@@ -12,6 +13,7 @@ from tests.support.cluster import RealNode, wait
 from tests.support.sandbox import Service, ctl, visible_directory
 from workers.agent.executors.supervisor.messages import Limits
 
+UPLOAD_BYTES = 100 << 20
 FILL = """for round in $(seq 30); do
     for d in /tmp /var/tmp /dev/shm; do head -c 600M /dev/zero >>$d/file; done 2>/dev/null
     sleep 0.1
@@ -19,10 +21,10 @@ done; echo done; exec sleep 1000"""
 
 
 @pytest.fixture
-def node():
+def node(request):
     with (
         visible_directory() as root,
-        cgroups.limited(Limits(memory_bytes=512 << 20)) as cgroup,
+        cgroups.limited(Limits(memory_bytes=getattr(request, "param", 512) << 20)) as cgroup,
         RealNode(state_dir=root / "state") as node,
     ):
         argv = node.argv
@@ -32,8 +34,8 @@ def node():
         assert 0 == oom_kills.count([cgroup])
 
 
-def size(pid: int) -> int:
-    info = os.statvfs(f"/proc/{pid}/root/tmp")
+def size(pid: int, path="tmp") -> int:
+    info = os.statvfs(f"/proc/{pid}/root/{path}")
     return info.f_blocks * info.f_frsize
 
 
@@ -48,6 +50,27 @@ def test_writers_leave_space_for_old_and_new_tasks(node):
     assert "temporary directory is full" in node.log
 
 
+@pytest.mark.parametrize("node", [640], indirect=True)  # what the system and a database leave
+def test_each_task_has_room_for_an_upload(node):
+    service = Service(node, "--sandbox", "--replicas=6")
+    for pid in node.wait_running(service.id, 6).values():
+        wait(lambda pid=pid: size(pid) > UPLOAD_BYTES, "room for an upload")
+        upload = Path(f"/proc/{pid}/root/tmp/upload")
+        upload.write_bytes(bytes(UPLOAD_BYTES))
+        upload.unlink()
+
+
+def test_idle_tasks_can_start_to_write_together(node):
+    script = f"trap 'kill $!' USR1; sleep 1000 & echo idle; wait; {FILL}"
+    writers = Service(node, "--sandbox", "--replicas=8", command=("sh", "-c", script))
+    pids = node.wait_running(writers.id, 8).values()
+    wait(lambda: ctl(node, "service", "logs", writers.id).count("idle") == 8, "idle tasks")
+    wait(lambda: sum(map(size, pids)) > 512 << 20, "more room than memory")
+    for pid in pids:
+        os.kill(pid, signal.SIGUSR1)
+    wait(lambda: ctl(node, "service", "logs", writers.id).count("done") == 8, "full directories")
+
+
 def test_empty_files_are_limited(node):
     script = "cd /tmp; seq 100000 | xargs touch 2>/dev/null; ls | wc -l"
     assert int(Service(node, "--sandbox").shell(script)) < 100_000
@@ -60,10 +83,10 @@ def test_new_agent_enlarges_a_directory_without_a_manager(node):
     wait(lambda: {size(pid)} == set(map(size, others)), "equal shares")
     freeze(node.worker_pid("manager"))
     os.kill(node.worker_pid("agent"), signal.SIGKILL)
-    before = size(pid)
-    with open(f"/proc/{pid}/root/tmp/file", "wb") as file:  # noqa: PTH123
+    before = size(pid, "dev/shm")
+    with open(f"/proc/{pid}/root/dev/shm/file", "wb") as file:  # noqa: PTH123
         os.posix_fallocate(file.fileno(), 0, before)
-    wait(lambda: size(pid) > 1.5 * before, "a larger directory")
+    wait(lambda: size(pid, "dev/shm") > 1.5 * before, "a larger directory")
 
 
 @pytest.mark.parametrize("limit", ["0", "100m"], ids=["processes", "cgroup"])

@@ -3,6 +3,9 @@
 The kernel limits each tmpfs, but not their total, and a program can fill one in milliseconds. The
 sizes therefore add up to less than the node's pool, and a directory grows as it is used. A single
 shared tmpfs would let one task take the space of all others.
+
+An upload arrives faster than a directory can grow, so /tmp is the exception. All tasks are offered
+the same free memory there, and the offer shrinks as soon as some of them use it.
 """
 # ruff: noqa: S108 - these paths are mount points
 
@@ -13,6 +16,7 @@ from typing import Final
 from swarmd.system.private_tmpfs import INODE_BYTES
 
 MIN_BYTES: Final = 1 << 20
+_UPLOAD_BYTES: Final = 256 << 20
 _MIN_FILES: Final = 256
 _BYTES_PER_FILE: Final = 4096 + INODE_BYTES
 _WEIGHTS: Final = {"/var/tmp": 1, "/dev/shm": 2}
@@ -29,15 +33,28 @@ class Pool:
     """The sizes of the directories that cannot be measured, as before their task starts."""
     tasks: int
 
+    @property
+    def free_bytes(self) -> int:
+        total = (self.available_bytes + self.used_bytes) * 2 // 3
+        return total - self.used_bytes - self.reserved_bytes
+
     def room(self, own_bytes: int = 0) -> int:
         """Return how much a task may add to its files.
 
         It gets an equal part of the free space, up to a third of what the others leave in total.
         Some space therefore remains, however many tasks fill their directories.
         """
-        total = (self.available_bytes + self.used_bytes) * 2 // 3
-        free = total - self.used_bytes - self.reserved_bytes
+        free = self.free_bytes
         return max(0, min(free // (self.tasks + 1), (free + own_bytes) // 3 - own_bytes))
+
+    def rooms(self, own_bytes: int, paths: Collection[str], writers: int) -> dict[str, int]:
+        """Return how much a running task may add to each directory while `writers` tasks grow."""
+        free, rooms = self.free_bytes, split(self.room(own_bytes), paths)
+        if "/tmp" in rooms:
+            most = min(_UPLOAD_BYTES, (free + own_bytes) // 2)
+            unassigned = free // (writers + 1) - sum(rooms.values())
+            rooms["/tmp"] += max(0, min(unassigned, most - own_bytes - rooms["/tmp"]))
+        return rooms
 
 
 def split(room: int, paths: Collection[str]) -> dict[str, int]:

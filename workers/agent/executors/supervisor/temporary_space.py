@@ -40,6 +40,7 @@ class _Share:
     first_room: int | None = None
     """What the task starts with. It is reserved until its mounts are found."""
     mounts: Sequence[Tmpfs] = ()
+    used_bytes: int = 0
     has_ended: bool = False
     was_full: bool = False
 
@@ -54,6 +55,7 @@ class TemporarySpace:
         self._lock = threading.Lock()
         self._available_bytes: int | None = None
         self._used_bytes = 0
+        self._is_overcommitted = False
         self._inputs: object = None
         self._loop = ReconcileLoop(
             "limit the tasks' temporary files",
@@ -99,13 +101,24 @@ class TemporarySpace:
         if not self._shares:
             self._used_bytes = 0
             return None
-        inputs = running, len(self._shares), host_memory.shared_bytes() // MIN_BYTES
+        shared = _shared_mebibytes()
+        inputs = running, len(self._shares), shared
         if inputs == self._inputs and not is_resync:
-            return _IDLE_SECONDS
+            if not self._is_overcommitted:
+                return _IDLE_SECONDS
+            await self._wait_for_writes(shared)
+            return 0.0
         self._inputs = inputs
         await asyncio.to_thread(self._resize, running)
         await self._clock.sleep(max(_BUSY_SECONDS, _SECONDS_PER_TASK * len(self._shares)))
         return 0.0
+
+    async def _wait_for_writes(self, shared_mebibytes: int) -> None:
+        """Notice within a moment if the tasks begin to use the memory that each was offered."""
+        for _ in range(round(_IDLE_SECONDS / _BUSY_SECONDS)):
+            await self._clock.sleep(_BUSY_SECONDS)
+            if _shared_mebibytes() != shared_mebibytes:
+                return
 
     async def _running(self) -> dict[str, ProgramStatus]:
         """Release the space of tasks that have ended, and return those with a process."""
@@ -139,8 +152,12 @@ class TemporarySpace:
             self._used_bytes = sum(_memory_bytes(spaces) for _, spaces in contents)
             self._available_bytes = None
             pool = self._pool()
+        growth = (_memory_bytes(spaces) - share.used_bytes for share, spaces in contents)
+        writers, offered = sum(added >= MIN_BYTES for added in growth), 0
         for share, spaces in contents:
-            rooms = temporary_sizes.split(pool.room(_memory_bytes(spaces)), share.paths)
+            share.used_bytes = _memory_bytes(spaces)
+            rooms = pool.rooms(share.used_bytes, share.paths, writers)
+            offered += sum(rooms.values())
             for mount, space in spaces.items():
                 if not (share.was_full or (space.free_bytes and space.free_files)):
                     share.was_full = True
@@ -150,6 +167,11 @@ class TemporarySpace:
                 )
                 with contextlib.suppress(OSError):  # It has exited, or has outgrown these limits.
                     mount.resize(limits)
+        self._is_overcommitted = offered > pool.available_bytes
+
+
+def _shared_mebibytes() -> int:
+    return host_memory.shared_bytes() >> 20
 
 
 def _memory_bytes(spaces: Mapping[Tmpfs, Space]) -> int:
@@ -158,7 +180,6 @@ def _memory_bytes(spaces: Mapping[Tmpfs, Space]) -> int:
 
 def _report_full(task: str, mount: Tmpfs, space: Space) -> None:
     log.warning(
-        "a task's temporary directory is full; for more space, set --limit-memory or bind a"
-        " directory there",
+        "a task's temporary directory is full; for more space, bind a directory there",
         extra=fields(task=task, path=mount.path, mebibytes=space.memory_bytes >> 20),
     )
