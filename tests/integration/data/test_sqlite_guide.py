@@ -138,3 +138,19 @@ def return_after_removal(one, two, shop):
         wait(lambda: any(two.state_dir.glob("worker/removed-*")), "the refusal")
         wait(lambda: not two.task_processes(), "the stop of the old tasks")
         shop.client.wait_served()
+
+
+def test_deleting_the_last_upload_is_no_loss(one):
+    (stack,) = (text for text in DocPage("workloads/data.md").blocks("Data") if "UPLOADS" in text)
+    program = """sh -c 'echo photo >"$$UPLOADS/photo"; exec sleep 1000'"""
+    (file := one.root / "compose.yml").write_text(stack.replace("/srv/shop/run", program))
+    ctl(one, "stack", "deploy", "-c", str(file), "site")
+    data = directory(one, "site_files")
+    wait(lambda: '"filled"' in data.with_suffix(".json").read_text(), "a stamp with files")
+    (data / "uploads/photo").unlink()
+    ctl(one, "service", "restart", "--timeout=60", "site_web")
+    assert (data / "uploads/photo").exists()
+
+    shutil.rmtree(data / "uploads")
+    ctl(one, "service", "restart", "--detach", "site_web")
+    wait_error(one, "site_web", "has been emptied")
