@@ -36,9 +36,11 @@ async def choose_name(control: Control, path: Path) -> str:
     """Return the stack that has this file, or else the default name if that is free."""
     if name := await _find_stack(control, path):
         return name
-    if await list_stack_objects(control, "service", _DEFAULT_NAME):
+    existing = await list_stack_objects(control, "service", _DEFAULT_NAME)
+    settings = EndpointSettings.of_stack(_DEFAULT_NAME, existing)
+    if existing and not (settings and settings.has_file(path)):
         raise FailedPreconditionError(
-            f"stack {_DEFAULT_NAME} comes from another file or server, so nothing was changed:"
+            f"stack {_DEFAULT_NAME} comes from another file, so nothing was changed:"
             " deploy its main file, or choose another name with --name"
         )
     return _DEFAULT_NAME
@@ -65,13 +67,21 @@ async def deploy_file(
     """Check the host, replace the file's supervisord if it has one, and return the exit status."""
     name, state_dir = request.subject, local_node.find_state_dir(control.settings)
     members = await wait_for_reports(lambda: list_all(control, "node"))
-    _check_nodes(members, read_report(state_dir)["node_id"])
+    own_id = read_report(state_dir)["node_id"]
+    _check_nodes(members, own_id)
     settings = operations.DEPLOY_SETTINGS._replace(prune=request.prune)
     request.directory = str(path.parent)
     async with detached.lock(state_dir) as lock:
         if (other := await _find_stack(control, path)) not in ("", name):
             raise FailedPreconditionError(f"{path} is deployed as stack {other}: use that name")
         existing = await list_stack_objects(control, "service", name)
+        previous = EndpointSettings.of_stack(name, existing)
+        bound_to = previous.node_id if previous else own_id
+        for node in (node for node in members if own_id != node.id == bound_to):
+            raise FailedPreconditionError(
+                f"stack {name} belongs to {display_name(node)}, so nothing was changed: repeat this"
+                " there, choose another name with --name, or remove that node first"
+            )
         plan = await asyncio.to_thread(make_plan, name, path, state_dir, existing, variables)
         obsolete = () if request.prune else sorted(existing.keys() - plan.stack.services.keys())
         stale = (f"{item} is no longer in the files: --prune removes it" for item in obsolete)
@@ -88,7 +98,9 @@ async def deploy_file(
     if dry_run:
         return await rollout.preview(control, plan.stack, settings, members)
     await asyncio.to_thread(plan.create_logs)
-    await asyncio.to_thread(_prepare_gate, plan, state_dir, is_new=not existing)
+    await asyncio.to_thread(
+        _prepare_gate, plan, state_dir, is_new=not existing or bound_to != own_id
+    )
     return await rollout.run(
         control, plan.stack, settings, request, options=options, members=members
     )

@@ -44,7 +44,7 @@ from swarmd.ctl.supervisord import (
 )
 from swarmd.ctl.supervisord.plan import Plan
 from swarmd.ctl.supervisord.predecessor import Predecessor
-from swarmd.ctl.supervisord.settings import SERVICE, EndpointSettings, server_url
+from swarmd.ctl.supervisord.settings import EndpointSettings, server_url
 from swarmd.ctl.supervisord.source import Source
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.state.mirror import read_report
@@ -256,7 +256,7 @@ async def go_back(control: Control, stack: str) -> int:
     state_dir = local_node.find_state_dir(control.settings)
     async with detached.lock(state_dir) as lock:
         services = await list_stack_objects(control, "service", stack)
-        settings = EndpointSettings.of_service(services.get(f"{stack}_{SERVICE}", api.Service()))
+        settings = EndpointSettings.of_stack(stack, services)
         node_id = read_report(state_dir).get("node_id")
         if not (settings and settings.predecessor and settings.node_id == node_id):
             raise FailedPreconditionError(f"{stack} has not replaced a supervisord on this server")

@@ -139,6 +139,7 @@ async def add(control: Control, stack: Stack, *, stopped: bool = False) -> None:
     added = {spec.annotations.name: spec for spec in await resolve(control, stack)}
     for name, spec in added.items():
         if stopped:
+            await remove(control, [existing[name]] if name in existing else [])
             await control.api.CreateService(api.CreateServiceRequest(spec=stopping.stopped(spec)))
         else:
             replaced = [existing[name].id] if name in existing else []

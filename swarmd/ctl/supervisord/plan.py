@@ -69,11 +69,14 @@ def make_plan(
 ) -> Plan:
     """Return the plan, or raise SwarmError. `given` has the variables of --env-file."""
     report, old = read_report(state_dir), unit.find_predecessor(path, state_dir)
-    previous = EndpointSettings.of_service(existing.get(f"{name}_{SERVICE}", api.Service()))
+    previous = EndpointSettings.of_stack(name, existing)
+    is_here = previous.node_id == report["node_id"] if previous else bool(existing)
+    if old and not is_here:  # The stack of a removed node replaces this host's supervisord.
+        previous = None
     record = unit.find_record(state_dir, name) if previous else None
     previous = previous and unit_settings.with_last_start(previous, record)
-    old = None if old and existing and not old.pid else old
-    _check_node(psutil.Process(report["pid"]), old, name if existing else "")
+    old = None if old and is_here and not old.pid else old
+    _check_node(psutil.Process(report["pid"]), old, name if is_here else "")
     known = previous.variables if previous else old.environment if old else {}
     inherited = previous.inherited if previous else filter(is_inherited, known)
     owner = previous.owner if previous else owners.user_name(old.uid if old else os.getuid())
@@ -121,10 +124,8 @@ def make_plan(
         found.check_rights(stack.services.values(), source.listeners)
     for process in (item for pool in source.listeners for item in pool.process_configs):
         found.check_listener(process)
-    held = checks.held_by(old.pid) if old and old.pid else set()
-    held.update(map(checks.key, _addresses(previous, deployed)))
-    for address, user in _addresses(settings, stack.services.values()).items():
-        found.check_address(user, address, held)
+    in_use = _addresses(previous, deployed) if is_here else {}
+    _check_addresses(found, _addresses(settings, stack.services.values()), in_use, old)
     found.conclude()
     if record:
         hidden = settings.password_variables
@@ -132,6 +133,19 @@ def make_plan(
     stack = replace(stack, notices=(*stack.notices, *found.warnings, *notices))
     stack = _with_endpoint(stack, settings, source)
     return Plan(settings, stack, old, _logins(source, variables), record, source.umask)
+
+
+def _check_addresses(
+    found: checks.Checks,
+    needed: Mapping[Address, str],
+    in_use: Iterable[Address],
+    old: Predecessor | None,
+) -> None:
+    """Check that each address is free, or belongs to the stack or to the old supervisord."""
+    held = checks.held_by(old.pid) if old and old.pid else set()
+    held.update(map(checks.key, in_use))
+    for address, user in needed.items():
+        found.check_address(user, address, held)
 
 
 def _new_record(settings: EndpointSettings, known: Mapping[str, str]) -> StackUnit | None:

@@ -8,6 +8,7 @@ import json
 import os
 import pwd
 import re
+from collections.abc import Mapping
 from contextlib import AbstractContextManager
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -89,6 +90,10 @@ class EndpointSettings:
             raise FailedPreconditionError("a newer swarmd deployed this stack: use that version")
         old = values.pop("predecessor")
         return cls(**values, predecessor=old and Predecessor(**old))
+
+    @classmethod
+    def of_stack(cls, name: str, services: Mapping[str, api.Service]) -> Self | None:
+        return cls.of_service(services.get(f"{name}_{SERVICE}", api.Service()))
 
     @classmethod
     def of_service(cls, service: api.Service) -> Self | None:

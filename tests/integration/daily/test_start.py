@@ -248,6 +248,8 @@ def test_program_of_another_node_moves_once_that_is_removed(node, shell):
         node.ctl("service", "update", f"--constraint=node.id=={worker_id}", "app")
         assert "already exists on two" in shell.run("start app -- sleep 1d", 1)
     assert node.ctl("node", "rm", "--force", worker_id).returncode == 0
+    reason = "pinned to the removed server two; to run it on another one, repeat its `swarmd start`"
+    wait(lambda: reason in " ".join(shell.run("status", None).split()), "the explanation")
     assert "Changed app" in shell.run("start app -- sleep 1d")
     assert process(node).cmdline()[1:] == ["1d"]
 

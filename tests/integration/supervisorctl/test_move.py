@@ -5,9 +5,14 @@ import socket
 import psutil
 import pytest
 
+from swarmd import api
+from swarmd.state.mirror import read_report
+from swarmd.state.state_dir import StateDir
 from tests.support.cluster import RealNode, wait
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
+from tests.support.quorum import manager_cluster, skip_reason
+from tests.support.shell import Shell
 from tests.support.supervisor_site import MAIN, SLEEP, SLOW, Site
 
 pytestmark = pytest.mark.timeout(300)
@@ -141,3 +146,33 @@ def test_failing_program_moves_without_a_control_socket(site):
     wait(lambda: "success: web" in site.read("supervisord.log"), "the start")
     assert "Replaced supervisord" in site.deploy()
     site.shell.run("status web")
+
+
+@pytest.mark.skipif(bool(skip_reason()), reason=skip_reason() or "")
+@pytest.mark.parametrize(("flags", "has_supervisord"), [("", False), ("--name shop", True)])
+def test_stack_of_a_removed_server_is_deployed_on_another(flags, has_supervisord):
+    with manager_cluster(2, lambda _: RealNode("--hostname=web")) as managers:
+        new, old = managers.nodes
+        site, old_id = Site(old), read_report(StateDir(old.state_dir))["node_id"]
+        site.programs(web=SLEEP, idle=SLEEP)
+        site.deploy(flags)
+        site.shell = Shell(new, site.directory)
+        assert "belongs to web" in site.deploy(flags, status=1)
+
+        assert new.ctl("node", "demote", old_id).returncode == 0
+        wait(lambda: new.node(old_id).role == api.NodeRole.WORKER, "the demotion")
+        old.kill_all()
+        assert new.ctl("node", "rm", "--force", old_id).returncode == 0
+        reason = "the removed server web; to run it on another one, repeat its `swarmd deploy`"
+        wait(lambda: reason in " ".join(site.shell.run("status", None).split()), "the explanation")
+        site.node = new
+        if has_supervisord:
+            site.start_supervisord()
+            site.settle()
+            site.ctl("stop idle")
+
+        site.deploy(flags)
+        site.wait(web="RUNNING", idle="STOPPED" if has_supervisord else "RUNNING")
+        assert site.is_swarmd()
+        assert site.ctl("restart web")[0] == 0
+        site.shell.run("status --check")

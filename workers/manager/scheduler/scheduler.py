@@ -31,6 +31,7 @@ from workers.manager.scheduler.holds import Holds
 from workers.manager.scheduler.node_info import MAX_FAILURES, NodeInfo, group_key, is_desired
 from workers.manager.scheduler.node_set import NodeSet
 from workers.manager.scheduler.placement import Placement, place, place_in_update, place_on_node
+from workers.manager.scheduler.removed_nodes import RemovedNodes
 from workers.manager.write_retry import WriteRetry
 
 _PENDING: Final = api.TaskState.PENDING
@@ -55,6 +56,7 @@ class Scheduler:
         self._addresses = addresses or AddressPool()
         self._retry = WriteRetry("scheduler", clock, rng)
         self._guard = Guard("Scheduler", store)
+        self._removed = RemovedNodes()
         self._reset()
 
     async def run(self) -> None:
@@ -210,7 +212,11 @@ class Scheduler:
         service = tx.services.get(group[0].service_id)
         is_tied = values.pin or values.data_from or affinity.has_pins(service)
         companions = self._groups.of(group[0].service_id)
+        is_bound = bool(tasks.node_constraint(group[0].spec))
         for task in filter(is_desired, group):
+            if is_bound and (reason := self._removed.explain(tx, task)):
+                yield from self._to_decisions(Placement(unassigned=[task], reason=reason), "")
+                continue
             preference = (
                 affinity.resolve(tx, task) if is_tied or task.annotations.labels else affinity.NONE
             )
@@ -341,6 +347,7 @@ class Scheduler:
                 self._remove_task(task)
             case Deleted(api.Node() as node):
                 self._nodes.drop(node.id)
+                self._removed.add(node)
                 self._reconsider_all()
             case (
                 Created(ReplicaData())

@@ -7,6 +7,7 @@ from random import Random
 import pytest
 
 from swarmd import api
+from swarmd.api.labels import STACK, STARTED_BY
 from swarmd.api.scheduling.resources import discrete, named
 from swarmd.store import MemoryBackend, Select, Store, Updated, WriteTx
 from tests.fakes.clock import FakeClock
@@ -171,6 +172,37 @@ async def test_large_backlog_is_explained_once_and_placed_later(
     await running.edit_node("n2", lambda node: node.spec.annotations.labels.update(zone="x"))
     for task in tasks:
         assert "n2" == (await running.wait_state(task.id, ASSIGNED)).node_id
+
+
+@pytest.mark.parametrize(
+    ("labels", "fix"),
+    [
+        ({STARTED_BY: "root:/srv"}, "repeat its `swarmd start` command there"),
+        ({STACK: "shop"}, "change the constraint in its file, and deploy again"),
+        ({}, "run `swarmctl service update --constraint-rm 'node.id == n1' web`"),
+    ],
+)
+async def test_constraint_on_a_removed_node_names_it_and_the_fix(running: Cluster, labels, fix):
+    def remove(tx: WriteTx) -> None:
+        tx.nodes.delete("n1")
+        tx.clusters.create(builders.cluster(blacklisted_certificates={"n1": {}}))
+
+    old = node("n1")
+    old.description.hostname = "old"
+    await running.put(old, node("n2"))
+    await running.settle()
+    await running.store.update(remove)
+    bound, mistyped = (
+        service(placement=api.Placement(constraints=[f"node.id == {name}"])) for name in ("n1", "x")
+    )
+    task, other = pending(bound), pending(mistyped)
+    task.service_annotations.CopyFrom(api.Annotations(name="web", labels=labels))
+    await running.put(bound, mistyped, task, other)
+    await running.wait_task(other.id, lambda task: "constraints not satisfied" in task.status.err)
+    await running.settle()
+    await Scheduler(running.store, running.clock, Random(0)).schedule_existing()  # a new leader
+    expected = f"pinned to the removed server old; to run it on another one, {fix}"
+    assert expected == running.task(task.id).status.err
 
 
 async def test_cluster_without_nodes_gives_no_reason(running: Cluster) -> None:
