@@ -251,7 +251,7 @@ class Runtime:
                 group.create_task(
                     self._engines.clean_images(self._managers.unused_images, self._reclaimer)
                 )
-                group.create_task(links.run(tasks.changes()))
+                group.create_task(links.run(tasks.changes(), self._artifacts.request_sweep))
                 group.create_task(self._stop_tasks_on_request(agent))
                 group.create_task(status.run(clock))
                 group.create_task(self._disk_monitor.run(self._reclaimer.observe))

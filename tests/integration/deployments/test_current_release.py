@@ -22,7 +22,6 @@ from tests.support.ports import free_port
 
 FAST = ("--update-monitor=100ms", "--rollback-monitor=100ms", "--restart-delay=100ms")
 HEALTH = ("--health-cmd=test -e healthy", "--health-interval=100ms", "--health-retries=3")
-GUIDE = (ROOT / "docs/workloads/deploy.md").read_text()
 REFERENCE = (ROOT / "docs/reference/artifacts.md").read_text()
 needs_root = pytest.mark.skipif(os.getuid() != 0, reason="requires root")
 
@@ -90,7 +89,7 @@ def nginx(site: Site, group: str) -> Iterator:
     """Run nginx with the manual's configuration, and yield a function that requests a path."""
     if not shutil.which("nginx"):
         pytest.skip("not installed: nginx")
-    location = re.findall(r"```nginx\n(.*?)```", GUIDE, re.DOTALL)[0]
+    location = re.findall(r"```nginx\n(.*?)```", REFERENCE, re.DOTALL)[0]
     location = location.replace("/var/lib/swarmd-apps/current/shop_web", str(site.link))
     port, config = free_port(), site.node.root / "nginx.conf"
     config.write_text(
@@ -140,8 +139,6 @@ def test_nginx_serves_only_releases_that_work_without_a_gap(site):
         node.wait_running(service, 1, exclude=running)
         os.kill(agent := node.worker_pid("agent"), signal.SIGKILL)
         node.wait_ready(without=agent)
-        site.service("stop", "web")
-        site.service("start", "web")
         site.service("rollback", "--to=2", "web")
         wait(lambda: responses[-1] == "one", "the rollback")
     assert ["one", "two", "one"] == responses
@@ -151,6 +148,10 @@ def test_nginx_serves_only_releases_that_work_without_a_gap(site):
         node.run()
         node.settled(service)
     assert ["one"] == versions
+    site.service("stop", "web")
+    site.wait_version("missing")
+    site.service("start", "web")
+    site.wait_version("one")
     site.service("rm", "web")
     wait(lambda: not site.link.is_symlink(), "the removal of the link")
     wait(lambda: not any(site.dirs.releases.iterdir()), "the deletion of the releases")
@@ -176,6 +177,13 @@ def test_job_publishes_a_site_only_if_it_succeeds(site):
         site.service("update", site.artifact("broken", is_healthy=False), "web", status=1)
         site.service("update", site.artifact("two"), "web")
         wait(lambda: versions[-1] == "two", "the second release")
+        site.node.kill_all()
+        site.node.run()
+        # The job's link would be removed no later than this one.
+        site.service("create", "--name=other", *FAST, site.artifact("one"), "host", "sleep", "999")
+        wait((other := site.dirs.current / "other").is_symlink, "the other link")
+        site.service("rm", "other")
+        wait(lambda: not other.is_symlink(), "the removal of the other link")
     assert ["one", "two"] == versions
     site.service("rm", "web")
     wait(lambda: not site.link.is_symlink(), "the removal of the link")

@@ -30,10 +30,10 @@ class Leader:
 
     names: set[str] | None = None
 
-    async def retained(self, _names, _links):
+    async def retained(self, _names):
         if self.names is None:
             raise UnavailableError("no leader")
-        return self.names, set()
+        return self.names
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock
 from tests.support import builders
-from workers.agent.artifacts.links import CurrentLinks
+from workers.agent.artifacts.links import VACANCY_SECONDS, CurrentLinks
 
 State = api.TaskState
 
@@ -32,7 +32,8 @@ class Node:
     def __init__(self, dirs: ArtifactDirs) -> None:
         self.dirs = dirs
         self.tasks: list[Local] = []
-        self.links = CurrentLinks(dirs, lambda: self.tasks, FakeClock())
+        self.clock = FakeClock()
+        self.links = CurrentLinks(dirs, lambda: self.tasks, self.clock)
 
     def add(self, letter: str, state=State.RUNNING, *, name="web", is_job=False) -> Local:
         task = builders.task(builders.service())
@@ -49,6 +50,11 @@ class Node:
     async def linked(self) -> str:
         await self.links.update()
         return self.links.read().get("web", "")[:1]
+
+    async def linked_later(self) -> str:
+        await self.links.update()
+        self.clock.advance(seconds=VACANCY_SECONDS)
+        return await self.linked()
 
 
 @pytest.fixture
@@ -121,19 +127,36 @@ async def test_name_that_is_not_a_file_name_gets_no_link(node, name):
     assert {"archives", "releases", "data"} == set(os.listdir(node.dirs.root))  # noqa: PTH208
 
 
-async def test_link_is_not_removed_if_its_service_returns_during_a_sweep(node):
+@pytest.mark.parametrize("state", [State.FAILED, State.SHUTDOWN, State.COMPLETE, None])
+async def test_link_is_removed_once_no_task_replaces_the_last_one(node, state):
     local = node.add("a")
     await node.links.update()
-    local.status.state = State.FAILED
-    assert {} == node.links.idle()
-    local.status.state = State.SHUTDOWN
-    idle = node.links.idle()
-    node.add("b", State.PREPARING)
-    await node.links.remove(idle)
-    assert "a" == await node.linked()
-    node.tasks.clear()
-    await node.links.remove(idle)
-    assert "" == await node.linked()
+    local.status.state, local.should_run = state or State.RUNNING, False
+    if state is None:
+        node.tasks.clear()
+    assert ("a", "") == (await node.linked(), await node.linked_later())
+
+
+async def test_link_waits_for_a_replacement_or_a_local_restart(node):
+    old = node.add("a")
+    await node.links.update()
+    old.status.state = State.FAILED
+    assert "a" == await node.linked_later()
+    old.should_run = False
+    await node.links.update()
+    node.add("b", State.READY).should_run = False
+    assert "a" == await node.linked_later()
+
+
+async def test_link_of_an_earlier_agent_is_removed(node):
+    node.add("a")
+    await node.links.update()
+    assert "" == await Node(node.dirs).linked_later()
+
+
+async def test_link_of_a_job_outlasts_its_run(node):
+    node.add("a", State.COMPLETE, is_job=True).should_run = False
+    assert "a" == await node.linked_later()
 
 
 async def test_tasks_are_not_examined_until_one_has_a_release(node):
@@ -146,5 +169,5 @@ async def test_tasks_are_not_examined_until_one_has_a_release(node):
 
     links = CurrentLinks(node.dirs, lambda: node.tasks, SystemClock())
     with mock.patch.object(links, "update", wraps=links.update) as update:
-        await links.run(changes())
+        await links.run(changes(), lambda: None)
     assert ["web"] == list(links.read())

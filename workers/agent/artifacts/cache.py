@@ -158,13 +158,12 @@ class ArtifactCache:
     async def sweep(
         self, live_tasks: Callable[[], Iterable[api.Task]], links: CurrentLinks
     ) -> None:
-        """Delete obsolete links, incomplete entries, and those no revision, task or link needs."""
-        names, idle, copies = self._entries(), links.idle(), list(self.dirs.writable.glob("*"))
-        if not (names or idle or copies):
+        """Delete incomplete entries, and those that no revision, task or link needs."""
+        names, copies = self._entries(), list(self.dirs.writable.glob("*"))
+        if not (names or copies):
             return
         self.dirs.check_owner()
-        retained, obsolete = await self._managers.retained(names, idle)
-        await links.remove({service: idle[service] for service in obsolete & idle.keys()})
+        retained = await self._managers.retained(names)
         await self._delete_copies(copies, live_tasks)
         for name, path in names.items():
             is_complete = path.parent == self.dirs.archives or self.dirs.record(name).exists()

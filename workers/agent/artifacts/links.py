@@ -2,15 +2,16 @@
 
     current/<service>    a relative link to the working directory of a release
 
-A link moves only when a task has shown that its release works, and otherwise stays where it is. The
-links themselves are the only state. They are read and replaced, but never followed.
+A link moves only when a task has shown that its release works. It is removed when the node stops
+running the service, because the node would not learn of the next release. The links themselves are
+the only stored state. They are read and replaced, but never followed.
 """
 
 import asyncio
 import contextlib
 import os
 import re
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -31,6 +32,8 @@ log = get_logger(__name__)
 
 MIN_UPTIME_SECONDS: Final = 1.0
 """How long a task that cannot report its readiness must run before its release counts."""
+VACANCY_SECONDS: Final = 2.0
+"""How long a link waits for a replacement task, which is assigned after the old one has ended."""
 _PAUSE_SECONDS: Final = 0.05  # bounds the work while many tasks change
 _TASKS_PER_PAUSE: Final = 100
 _RETRY_SECONDS: Final = 1.0
@@ -61,11 +64,12 @@ class CurrentLinks:
         self._dirs = dirs
         self._local_tasks = local_tasks
         self._clock = clock
-        self._lock = asyncio.Lock()
+        self._linked: set[str] | None = None
+        self._vacant_since: dict[str, float] = {}
         self._applied: dict[str, str] = {}  # the ID of the task that each link follows
         self._failures = Failures("update the link to a release", clock)
 
-    async def run(self, changes: AsyncIterator[None]) -> None:
+    async def run(self, changes: AsyncIterator[None], on_removal: Callable[[], None]) -> None:
         """Update the links after each change to the tasks, until cancelled."""
         is_in_use = await asyncio.to_thread(os.path.exists, self._dirs.current)
         async for _ in changes:
@@ -77,26 +81,48 @@ class CurrentLinks:
                 )
                 if is_in_use:  # Many nodes never have a release.
                     is_final = not any(map(_is_on_probation, local_tasks))
-                    await self.update()
+                    if await self.update():
+                        on_removal()
                 await self._clock.sleep(_RETRY_SECONDS if self._failures.error else pause)
-                if is_final and not self._failures.error:
+                if is_final and not (self._failures.error or self._vacant_since):
                     break
 
-    async def update(self) -> None:
-        """Point the links at the releases that work. A failure is reported, and affects no task."""
-        async with self._lock:
-            chosen, errors = choose(self._local_tasks()), {}
-            for service, task in chosen.items():
-                try:
-                    if self._applied.get(service) != task.id:
-                        await asyncio.to_thread(self._write, service, artifacts.of_task(task))
-                except OSError as error:
-                    errors[service] = f"{self._dirs.current / service}: {error.strerror or error}"
-            self._applied = {name: chosen[name].id for name in chosen.keys() - errors.keys()}
-            if errors:
-                self._failures.add("; ".join(errors.values()))
+    async def update(self) -> bool:
+        """Point the links at the releases that work, and return whether any was removed.
+
+        A failure is reported, and affects no task.
+        """
+        if self._linked is None:
+            self._linked = set(await asyncio.to_thread(self.read))
+        local_tasks, errors = list(self._local_tasks()), {}
+        chosen, abandoned = choose(local_tasks), self._find_abandoned(self._linked, local_tasks)
+        releases: dict[str, Release | None] = dict.fromkeys(abandoned) | {
+            service: artifacts.of_task(task)
+            for service, task in chosen.items()
+            if self._applied.get(service) != task.id
+        }
+        for service, release in releases.items():
+            try:
+                await asyncio.to_thread(self._write, service, release)
+            except OSError as error:
+                errors[service] = f"{self._dirs.current / service}: {error.strerror or error}"
             else:
-                self._failures.clear()
+                (self._linked.add if release else self._linked.discard)(service)
+        self._applied = {name: chosen[name].id for name in chosen.keys() - errors.keys()}
+        if errors:
+            self._failures.add("; ".join(errors.values()))
+        else:
+            self._failures.clear()
+        return bool(abandoned - errors.keys())
+
+    def _find_abandoned(self, linked: set[str], local_tasks: Iterable[LocalTask]) -> set[str]:
+        """Return the linked services that have had no task here for a while."""
+        now = self._clock.monotonic()
+        present = {local.task.service_annotations.name for local in filter(_keeps, local_tasks)}
+        self._vacant_since = {name: self._vacant_since.get(name, now) for name in linked - present}
+        return {
+            name for name, since in self._vacant_since.items() if now >= since + VACANCY_SECONDS
+        }
 
     def read(self) -> dict[str, str]:
         """Return the name of the linked release for each service."""
@@ -111,26 +137,6 @@ class CurrentLinks:
         """Return the names of the releases that are linked, or about to be."""
         chosen = filter(None, map(artifacts.of_task, choose(self._local_tasks()).values()))
         return {*self.read().values(), *(release.name for release in chosen)}
-
-    def idle(self) -> dict[str, str]:
-        """Like `read`, but only for the services that a manager has stopped or taken from here."""
-        newest: dict[str, LocalTask] = {}
-        active = set(choose(self._local_tasks()))
-        for local in _in_order(self._local_tasks()):
-            newest[local.task.service_annotations.name] = local
-            if local.status.state <= api.TaskState.RUNNING:
-                active.add(local.task.service_annotations.name)
-        active |= {
-            name for name, local in newest.items() if local.status.state != api.TaskState.SHUTDOWN
-        }
-        return {name: release for name, release in self.read().items() if name not in active}
-
-    async def remove(self, obsolete: Mapping[str, str]) -> None:
-        """Remove those entries of an earlier result of `idle` that are still idle."""
-        async with self._lock:
-            for service, _ in obsolete.items() & self.idle().items():
-                await asyncio.to_thread(self._write, service, None)
-                self._applied.pop(service, None)
 
     def _write(self, service: str, release: Release | None) -> None:
         link = self._dirs.current / service
@@ -177,6 +183,12 @@ def _runs_own_command(task: api.Task) -> bool:
         entry.startswith(f"{runs.FAILURE_VARIABLE}=") for entry in task.spec.container.env
     )
     return tasks.belongs_to_service(task) and not is_hook
+
+
+def _keeps(local: LocalTask) -> bool:
+    """Return whether a task keeps its service's link. A job's result outlasts its process."""
+    is_live = local.should_run or local.status.state <= api.TaskState.RUNNING
+    return _runs_own_command(local.task) and (is_live or tasks.belongs_to_job(local.task))
 
 
 def _works(local: LocalTask) -> bool:

@@ -1,7 +1,7 @@
 """The calls that the artifact cache and the image cleanup make to managers."""
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any, Final
@@ -41,12 +41,9 @@ class Managers:
         self._remotes = remotes
         self._clock = clock
 
-    async def retained(
-        self, names: Collection[str], links: Mapping[str, str]
-    ) -> tuple[set[str], set[str]]:
-        """Return the entries that revisions need and the obsolete links, or raise SwarmError."""
-        response = await self._list_retained(ListRetainedRequest(names=names, links=links))
-        return set(response.names), set(response.obsolete_links)
+    async def retained(self, names: Collection[str]) -> set[str]:
+        """Return the entries that revisions need, or raise SwarmError."""
+        return set((await self._list_retained(ListRetainedRequest(names=names))).names)
 
     async def unused_images(self, identifiers: set[str]) -> set[str]:
         """Return the images that may be removed, or raise SwarmError."""

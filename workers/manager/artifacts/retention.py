@@ -38,7 +38,7 @@ class RetentionApi(ArtifactRetentionServicer):
         retained = await retained_names(tx) if request.names else set()
         return ListRetainedResponse(
             names=[name for name in request.names if name in retained],
-            obsolete_links=[
+            obsolete_links=[  # Only agents up to 0.6.0 ask for these.
                 name for name, to in request.links.items() if _is_obsolete(tx, name, to)
             ],
             unused_images=await _unused_images(tx, request.images),
