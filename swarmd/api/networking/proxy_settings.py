@@ -56,16 +56,16 @@ def conflicting_port(endpoint: api.EndpointSpec) -> int:
     )
 
 
-def check_nodes(cluster: Iterable[api.Node], subject: str) -> None:
-    """Raise FailedPreconditionError if a running node would ignore a routing setting of 0.6.0."""
+def check_nodes(cluster: Iterable[api.Node], subject: str, feature: str = ROUTING_FEATURE) -> None:
+    """Raise FailedPreconditionError if a running node would ignore a feature of the proxy."""
     hosts = sorted(
         node.description.hostname or node.id
         for node in cluster
-        if kinds.reads(node, ID) and not (kinds.reads(node, ROUTING_FEATURE) or nodes.is_down(node))
+        if kinds.reads(node, ID) and not (kinds.reads(node, feature) or nodes.is_down(node))
     )
     if hosts:
         raise FailedPreconditionError(
-            f"{subject} needs swarmd {kinds.SINCE[ROUTING_FEATURE]} on every node: upgrade"
+            f"{subject} needs swarmd {kinds.SINCE[feature]} on every node: upgrade"
             f" {', '.join(hosts)}"
         )
 

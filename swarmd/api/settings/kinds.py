@@ -79,6 +79,7 @@ SINCE: Final[dict[str, str]] = {
     "setting.revision-history-limit": "0.6.0",
     "deployment.change": "0.7.0",
     "stack.gate": "0.7.0",
+    "proxy.headers": "0.7.0",
 }
 """The first release that can read each kind of object, by the kind's name in the store."""
 

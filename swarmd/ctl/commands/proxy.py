@@ -17,9 +17,11 @@ from swarmd.ctl.client.older_releases import call_or_explain
 from swarmd.ctl.client.resolve import list_all
 from swarmd.ctl.output.table import printable_text
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.system import nginx_directives
 
 _WAIT_SECONDS: Final = 60.0
 _POLL_SECONDS: Final = 0.1
+_HEADER_BUFFERS: Final = ("large_client_header_buffers", "proxy_buffer_size")
 
 
 @click.group(cls=AliasedGroup)
@@ -124,7 +126,8 @@ async def include(control: Control, file: BinaryIO | None, domain: str | None) -
     """Set or print additional nginx directives
 
     Without --domain, the file belongs to the http block. An empty file removes the directives, and
-    without FILE they are printed. If nginx refuses the file, the previous one is restored.
+    without FILE they are printed. If nginx refuses the file, or a line would have no effect, the
+    previous file stays in use.
     """
     try:
         name = proxy_settings.HTTP_BLOCK if domain is None else domain_names.parse_name(domain)
@@ -135,7 +138,8 @@ async def include(control: Control, file: BinaryIO | None, domain: str | None) -
     if file is None:
         click.echo(previous, nl=False)
         return
-    nodes = await _set_include(control, settings, name, _read_text(file))
+    await _check_include(control, file.name, text := _read_text(file), is_domain=bool(name))
+    nodes = await _set_include(control, settings, name, text)
     if refused := next((node for node in nodes if name in node.site_errors), None):
         await _set_include(control, (await _get(control)).settings, name, previous)
         reason = refused.site_errors[name]
@@ -160,6 +164,20 @@ async def _get(control: Control) -> GetProxyResponse:
     call = control.proxy.GetProxy(GetProxyRequest())
     response: GetProxyResponse = await call_or_explain(call, UNSUPPORTED)
     return response
+
+
+async def _check_include(control: Control, file_name: str, text: str, *, is_domain: bool) -> None:
+    """Refuse lines that would not take effect. A manager cannot, because stored files have them."""
+    block = nginx_directives.parse(text)
+    if faults := [
+        *nginx_directives.find_failures(block),
+        *nginx_directives.find_ignored(block, is_domain=is_domain),
+    ]:
+        raise InvalidArgumentError("\n".join([f"{file_name} is not in use:", *faults]))
+    names = {"proxy_set_header", *(_HEADER_BUFFERS if is_domain else ())}
+    if used := names & {directive.name for directive in block}:
+        cluster = await wait_for_reports(lambda: list_all(control, "node"))
+        proxy_settings.check_nodes(cluster, min(used), "proxy.headers")
 
 
 async def _set_include(

@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import json
+import os
 import re
 import shutil
 import socket
@@ -15,6 +16,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import psutil
 import pytest
 
 from tests.integration.https.sites import include, nginx_directory, nginx_master, send, single_node
@@ -46,6 +48,10 @@ class Handler(http.server.BaseHTTPRequestHandler):
         size = len(self.rfile.read(int(self.headers.get("Content-Length", 0))))
         self.send_response(502 if action == "/502" else 200)
         self.send_header("Content-Type", value if action == "/stream" else "application/json")
+        if action == "/long":
+            self.send_header("X-Long", "x" * int(value))
+        if action == "/cookie":
+            self.send_header("Set-Cookie", "a=b; Path=/")
         if action == "/header":
             self.send_header(*value.split("="))
         if action in ("/stream", "/header"):
@@ -54,6 +60,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.rfile.read()
             return
         reply = dict(pid=os.getpid(), requests=self.requests, path=self.path, size=size)
+        reply["headers"] = [f"{name.lower()}: {value}" for name, value in self.headers.items()]
         body = json.dumps(reply | {"name": sys.argv[1], **self.headers}).encode().ljust(2000)
         self.send_header("Content-Length", len(body))
         self.end_headers()
@@ -293,6 +300,95 @@ def test_http_include_replaces_defaults_and_applies_once(cluster, tmp_path):
     include(cluster, tmp_path / "http.conf", "", domain="")
     assert response.count("x-own: 1") == response.count('"a_b": "c"') == 1
     assert "content-encoding" not in response
+
+
+@pytest.fixture
+def set_include(cluster, tmp_path):
+    """Yield a function that sets a file, and waits until the old workers have exited."""
+
+    def set_file(text, domain="other.internal"):
+        result = include(cluster, tmp_path / "site.conf", text, domain)
+        assert result.returncode == 0, result.stderr
+        workers = nginx_master(cluster.manager).children
+        count = min(len(os.sched_getaffinity(0)), 8)
+        wait(lambda: sum(map(is_accepting, workers())) <= count, "the reload")
+
+    yield set_file
+    set_file("")
+    set_file("", domain="")
+
+
+def is_accepting(worker):
+    with contextlib.suppress(psutil.Error):
+        return "shutting down" not in " ".join(worker.cmdline())
+    return False
+
+
+def received(cluster, path, *names):
+    response = send(cluster, f"https://other.internal{path}", X_Real_IP="192.0.2.1")
+    assert response.status == 200
+    return sorted(line for line in json.loads(response.text)["headers"] if line.startswith(names))
+
+
+def test_header_replaces_only_the_one_with_its_name(cluster, set_include):
+    set_include("proxy_set_header X-A http; proxy_set_header X-B http;", domain="")
+    assert received(cluster, "/", "x-a", "x-b") == ["x-a: http", "x-b: http"]
+    set_include("""
+        proxy_set_header host $host;
+        proxy_set_header X-Forwarded-Proto $scheme;
+        proxy_set_header X-Forwarded-Host "";
+        proxy_set_header X-B site;
+        location /a {
+            proxy_set_header X-A outer;
+            location /a/b { proxy_set_header "X-B" inner; proxy_pass http://$swarmd_service; }
+            proxy_pass http://$swarmd_service;
+        }
+    """)
+    address = cluster.outside.address
+    forwarded = [f"x-forwarded-for: {address}", "x-forwarded-proto: https", f"x-real-ip: {address}"]
+    for path, *own in (
+        ("/", "x-a: http", "x-b: site"),
+        ("/a", "x-a: outer", "x-b: site"),
+        ("/a/b", "x-a: outer", "x-b: inner"),
+    ):
+        assert received(cluster, path, "host", "x-") == ["host: other.internal", *own, *forwarded]
+
+
+def test_headers_of_a_nested_file_count(cluster, set_include, tmp_path):
+    nested = "include /etc/nginx/proxy_params;"
+    set_include(f"{nested} location /a {{ {nested} proxy_pass http://$swarmd_service; }}")
+    for path in ("/", "/a"):
+        lines = received(cluster, path, "host", "x-forwarded-proto")
+        assert lines == ["host: other.internal", "x-forwarded-proto: https"]
+    result = include(cluster, tmp_path / "site.conf", f"{nested} proxy_set_header Host a;")
+    assert (result.returncode, "second Host" in result.stderr) == (1, True)
+
+
+@pytest.mark.parametrize("domain", ["other.internal", ""])
+def test_buffer_and_response_settings_take_effect_once(cluster, set_include, domain):
+    rules = """
+        proxy_http_version 1.1;
+        proxy_buffer_size 128k; proxy_buffers 4 256k; proxy_busy_buffers_size 256k;
+        large_client_header_buffers 4 64k;
+        underscores_in_headers on;
+        proxy_pass_header Server;
+        proxy_cookie_path / /shop/;
+    """
+    set_include(rules, domain)
+    url = "https://other.internal"
+    response = cluster.client().request(
+        cluster.manager.host.address, f"{url}/long?50000", headers={"api_key": "k" * 50000}
+    )
+    assert response.status == 200
+    assert len(response.headers["X-Long"]) == len(json.loads(response.text)["api_key"]) == 50000
+    assert response.headers["Server"].startswith("BaseHTTP")
+    assert send(cluster, f"{url}/cookie").headers["Set-Cookie"] == "a=b; Path=/shop/"
+
+
+def test_line_without_effect_is_refused(cluster, tmp_path):
+    result = include(cluster, tmp_path / "site.conf", "gzip off;\nproxy_connect_timeout 9;")
+    assert (result.returncode, "line 2" in result.stderr) == (1, True)
+    assert not cluster.ctl("proxy", "include", "--domain=other.internal")
 
 
 def test_socket_of_a_failed_reload_does_not_block_the_next(cluster):

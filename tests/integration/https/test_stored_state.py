@@ -89,7 +89,7 @@ def test_sites_are_served_while_nodes_run_0_5_0(net: Lan, tmp_path):
             assert "needs swarmd 0.6.0 on every node: upgrade node2" in cluster.fails(*command)
 
 
-def test_upgrade_from_0_6_0_ends_the_reuse_of_connections(net: Lan):
+def test_upgrade_from_0_6_0_ends_the_reuse_of_connections(net: Lan, tmp_path):
     with (
         UpgradableNetNode(net.host(), "--hostname=node1", *OPTIONS) as manager,
         UpgradableNetNode(net.host(), "--hostname=node2", *OPTIONS) as worker,
@@ -113,9 +113,15 @@ def test_upgrade_from_0_6_0_ends_the_reuse_of_connections(net: Lan):
             return list({reply["pid"]: reply.get("Connection") for reply in replies}.values())
 
         wait(lambda: connection_headers(worker) == [None] * 2, "both replicas")
+        # This release accepts lines that the current one refuses, and sends Host twice.
+        (path := tmp_path / "site.conf").write_text("proxy_connect_timeout 9; add_header X-A 1;")
+        cluster.ctl("proxy", "include", "--domain=shop.internal", str(path))
+        path.write_text("proxy_set_header Host $host;")
+        assert "upgrade node1, node2" in NetNode.ctl(manager, "proxy", "include", str(path)).stderr
         switch_release(worker, install_release(ROOT, manager.root / "new"))
         wait(lambda: connection_headers(worker) == ["close"] * 2, "the new configuration")
         assert nginx_master(worker) == master
+        assert cluster.get(URL, node=worker).headers["X-A"] == "1"
         wait(lambda: connection_headers(manager) == [None] * 2, "the old proxy")
 
 

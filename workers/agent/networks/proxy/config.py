@@ -6,14 +6,16 @@ files, named after their content, so that no text from a user becomes part of th
 
 import hashlib
 import re
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from swarmd.api.protos.proxy_pb2 import Site, SiteTable, Upstream
+from swarmd.system.nginx_directives import Directive
 from swarmd.system.nginx_program import PID_FILE
-from workers.agent.networks.proxy import upstreams
+from workers.agent.networks.proxy import includes, upstreams
 
 USER: Final = "swarmd-proxy"
 ERROR_LOG: Final = "error.log"
@@ -42,7 +44,6 @@ http {{
     log_format swarmd '$host:$server_port $remote_addr - $remote_user [$time_local] "$request" '
         '$status $body_bytes_sent "$http_referer" "$http_user_agent" $request_time';
     {defaults}
-    proxy_http_version 1.1;
 
     {real_ip}
     geo $realip_remote_addr $swarmd_trusted {{ default 0; {trusted} }}
@@ -84,6 +85,7 @@ _DEFAULTS: Final = {
     "large_client_header_buffers": "4 32k",
     "proxy_buffer_size": "32k",
     "proxy_buffers": "16 32k",
+    "proxy_http_version": "1.1",
     "proxy_connect_timeout": "3s",
     "proxy_read_timeout": "1h",
     "proxy_next_upstream": "error",
@@ -99,9 +101,6 @@ _DEFAULTS: Final = {
     ),
 }
 """The settings of the http block that its include file can replace."""
-_TOKEN: Final = re.compile(
-    r"""#[^\n]*|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|[;{}]|(?:\\.|\$\{|[^\s;{])+""", re.DOTALL
-)
 _NO_SITE: Final = f"""
         access_log off;
         set $swarmd_target 0;
@@ -119,14 +118,7 @@ _SITE: Final = """
         if ($swarmd_scheme = http) {{ return 308 https://{host}$request_uri; }}
         set $swarmd_target {port};
         {paths}
-        proxy_set_header Host $host$swarmd_port;
-        proxy_set_header Upgrade $swarmd_upgrade;
-        proxy_set_header Connection $swarmd_connection;
-        proxy_set_header X-Real-IP $remote_addr;
-        proxy_set_header X-Forwarded-For $remote_addr;
-        proxy_set_header X-Forwarded-Host $host$swarmd_port;
-        proxy_set_header X-Forwarded-Proto https;
-        {removed_headers}
+        {headers}
         {include}
         location / {{ {action} }}
         location @swarmd_failed {{ return 502; }}
@@ -134,13 +126,6 @@ _SITE: Final = """
 """
 _CERTIFICATE: Final = "ssl_certificate {0}; ssl_certificate_key {0};"
 _NO_CERTIFICATE: Final = "ssl_reject_handshake on;"
-_REMOVED_HEADERS: Final = " ".join(
-    f'proxy_set_header {name} "";'
-    for name in (
-        *("Proxy", "Forwarded", "X-Forwarded-Port", "X-Forwarded-Prefix"),
-        *("X-Forwarded-Protocol", "X-Forwarded-Scheme", "X-Forwarded-Ssl"),
-    )
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,6 +154,7 @@ class Config:
 
 def render(table: SiteTable, host: Host) -> Config:
     files: dict[str, bytes] = {}
+    http_block = includes.parse(table.include)
 
     def refer(directives: str, data: bytes, suffix: str) -> str:
         name = hashlib.sha256(data).hexdigest()[:32] + suffix
@@ -177,6 +163,7 @@ def render(table: SiteTable, host: Host) -> Config:
         return directives.format(_quote(host.directory / name)) if data else ""
 
     def render_site(name: str, site: Site) -> str:
+        headers, include = includes.add_headers(site.include, http_block)
         return _SITE.format(
             listen=_listen(host, "", ""),
             name=name,
@@ -184,17 +171,20 @@ def render(table: SiteTable, host: Host) -> Config:
             thumbprint=table.thumbprint,
             host=site.redirect if site.redirect and not site.paths else "$host",
             port=site.port,
-            removed_headers=_REMOVED_HEADERS,
-            include=refer("include {};", site.include.encode(), ".conf"),
+            headers=refer("include {};", headers.encode(), ".conf"),
+            include=refer("include {};", include.encode(), ".conf"),
             paths=_paths(site),
             action=_action(site),
         )
 
     sites = [render_site(name, table.sites[name]) for name in sorted(table.sites)]
-    ports = {port for site in table.sites.values() for port in (site.port, *site.paths.values())}
+    directives: dict[int, list[Directive]] = defaultdict(lambda: [*http_block])
+    for site in table.sites.values():
+        for port in {site.port, *site.paths.values()} - {0}:
+            directives[port] += includes.parse(site.include)
     sites += [
-        upstreams.render(port, table.upstreams.get(port, Upstream()))
-        for port in sorted(ports - {0})
+        upstreams.render(port, table.upstreams.get(port, Upstream()), directives[port])
+        for port in sorted(directives)
     ]
     options = " default_server backlog=4096" + (" proxy_protocol" if table.proxy_protocol else "")
     # A TCP load balancer passes on the headers that a client has forged.
@@ -215,7 +205,7 @@ def render(table: SiteTable, host: Host) -> Config:
         ),
         real_ip=" ".join(f"set_real_ip_from {network};" for network in table.trusted_proxies),
         trusted=" ".join(f"{network} 1;" for network in trusted),
-        defaults=_defaults(table, host),
+        defaults=_defaults(table, host, http_block),
         maps=upstreams.MAPS,
         certificate=_CERTIFICATE.format(_quote(host.directory / ADDRESS_CERTIFICATE)),
         no_site=_NO_SITE,
@@ -255,29 +245,17 @@ def _paths(site: Site) -> str:
     return " ".join(["set $swarmd_path /;", *rules]) if site.paths else ""
 
 
-def _defaults(table: SiteTable, host: Host) -> str:
+def _defaults(table: SiteTable, host: Host, http_block: Sequence[Directive]) -> str:
     log = host.access_log and f"{_quote(host.access_log)} swarmd buffer=64k flush=1s"
     settings = _DEFAULTS | {
         "access_log": log or "off",
         "proxy_max_temp_file_size": str(MAX_RESPONSE_FILE_BYTES if host.has_room else 0),
         "real_ip_header": "proxy_protocol" if table.proxy_protocol else "X-Forwarded-For",
     }
-    replaced = set(list_directives(table.include))
+    replaced = {directive.name for directive in http_block}
     return "\n    ".join(
         f"{key} {value};" for key, value in settings.items() if key not in replaced
     )
-
-
-def list_directives(text: str) -> Iterator[str]:
-    """Yield the names of the directives that are outside all blocks."""
-    depth, is_name = 0, True
-    for token in _TOKEN.findall(text):
-        if token in {";", "{", "}"}:
-            depth, is_name = depth + (token == "{") - (token == "}"), True  # noqa: S105
-        elif not token.startswith("#"):
-            if is_name and not depth:
-                yield token
-            is_name = False
 
 
 def _listen(host: Host, options: str, tls_options: str) -> str:

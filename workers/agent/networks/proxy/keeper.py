@@ -11,9 +11,10 @@ from swarmd.clock import Clock
 from swarmd.concurrency import Watched, background
 from swarmd.errors import SwarmError
 from swarmd.state import cache_files
+from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import StateDir
-from workers.agent.networks.proxy import config, containment
+from workers.agent.networks.proxy import config, containment, includes
 from workers.agent.networks.proxy.health import Connectivity, Health
 from workers.agent.networks.proxy.nginx import Nginx, RefusedError
 from workers.common.reconcile import ReconcileLoop
@@ -39,6 +40,7 @@ class Keeper:
         # A restart of the agent keeps the last result. After a boot, the check fails at first.
         self._health = Health(connectivity, clock, was_cut_off=not self._nginx.is_healthy())
         self._cache = MirroredFile(state_dir.proxy_sites)
+        self._faults = includes.Faults(ArtifactDirs(state_dir).root, config.USER)
         self._loaded = SiteTable()
         """The last table that nginx accepted."""
         self._handled: SiteTable | None = None
@@ -100,7 +102,7 @@ class Keeper:
         except (SwarmError, OSError) as error:
             self._report(SiteReport(version=table.version, error=str(error)))
             raise
-        sites = dict.fromkeys(self._loaded.sites, "") | self._errors
+        sites = await asyncio.to_thread(self._faults.check) | self._errors
         self._report(SiteReport(version=table.version, sites=sites))
         return _POLL_SECONDS
 
@@ -120,6 +122,7 @@ class Keeper:
                 raise
             await self._nginx.load(valid)
             self._errors |= dict.fromkeys(changed, str(error))
+        await asyncio.to_thread(self._faults.read, valid)
         await self._save(valid)
 
     async def _save(self, table: SiteTable) -> None:

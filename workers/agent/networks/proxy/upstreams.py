@@ -12,12 +12,16 @@ The relay opens a connection for each request. A program may close an idle conne
 and a request that is lost in this way cannot be distinguished from one that crashed the program.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 from swarmd.api.protos.proxy_pb2 import Upstream
+from swarmd.system.nginx_directives import Directive
 from workers.agent.networks.ingress.replica_addresses import list_addresses
+from workers.agent.networks.proxy.includes import largest_size
 
 _ATTEMPTS: Final = 5
+_HEADER_BYTES: Final = 32 << 10
 MAPS: Final = r"""
     map $upstream_status:$request_method:$upstream_http_content_type $swarmd_buffering {
         default "";
@@ -52,10 +56,24 @@ _SERVICE: Final = """
         gzip off;
         proxy_cache off;
         proxy_intercept_errors off;
+        proxy_redirect off;
+        proxy_cookie_domain off;
+        proxy_cookie_path off;
+        proxy_pass_header Date;
+        proxy_pass_header Server;
+        client_body_timeout 24d;
         send_timeout 24d;
         proxy_read_timeout 24d;
         proxy_send_timeout 24d;
         {nginx_headers}
+
+        # Whatever headers a site accepts must fit. nginx checks the unused sizes against the first.
+        large_client_header_buffers 64 {request_bytes};
+        proxy_buffer_size {response_bytes};
+        proxy_buffers 4 {response_bytes};
+        proxy_busy_buffers_size {response_bytes};
+        proxy_temp_file_write_size {response_bytes};
+        proxy_max_temp_file_size 0;
 
         proxy_set_header Host $http_host;
         proxy_set_header Upgrade $swarmd_upgrade;
@@ -80,7 +98,8 @@ _NGINX_HEADERS: Final = " ".join(
 FORWARD: Final = "proxy_next_upstream error non_idempotent; proxy_pass http://port-{port};"
 
 
-def render(port: int, upstream: Upstream) -> str:
+def render(port: int, upstream: Upstream, included: Sequence[Directive]) -> str:
+    """Return a service's relay. `included` has the include files of the sites that use it."""
     addresses = list_addresses(upstream.replicas, affinity=upstream.affinity)
     if not (upstream.replicas or upstream.affinity):
         addresses = ["127.0.0.1"] * _ATTEMPTS  # A leader of 0.5.0 does not send the number.
@@ -91,4 +110,6 @@ def render(port: int, upstream: Upstream) -> str:
         relay=" ".join([f"server unix:{port}.sock max_fails=0;"] * _ATTEMPTS),
         replicas=" ".join([*replicas, "hash $http_x_real_ip;" if upstream.affinity else backup]),
         nginx_headers=_NGINX_HEADERS,
+        request_bytes=max(_HEADER_BYTES, largest_size(included, "large_client_header_buffers")),
+        response_bytes=max(_HEADER_BYTES, largest_size(included, "proxy_buffer_size")),
     )

@@ -1,0 +1,154 @@
+"""Combine the include files with swarmd's own settings.
+
+nginx sends every `proxy_set_header` of a block, even two with one name, and a block that has any
+inherits none. Here, a header replaces only the one with the same name from an outer block.
+"""
+
+import contextlib
+import glob
+import os
+import pwd
+import re
+import stat
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from swarmd.api.networking.proxy_settings import HTTP_BLOCK
+from swarmd.api.protos.proxy_pb2 import SiteTable
+from swarmd.system import nginx_directives
+from swarmd.system.nginx_directives import Directive, find_failures, passes_to_service, walk
+
+_HEADERS: Final = {
+    "Host": "$host$swarmd_port",
+    "Upgrade": "$swarmd_upgrade",
+    "Connection": "$swarmd_connection",
+    "X-Real-IP": "$remote_addr",
+    "X-Forwarded-For": "$remote_addr",
+    "X-Forwarded-Host": "$host$swarmd_port",
+    "X-Forwarded-Proto": "https",
+} | dict.fromkeys(
+    (
+        *("Proxy", "Forwarded", "X-Forwarded-Port", "X-Forwarded-Prefix"),
+        *("X-Forwarded-Protocol", "X-Forwarded-Scheme", "X-Forwarded-Ssl"),
+    ),
+    '""',
+)
+_DEFAULT_LINES: Final = {
+    name.lower(): f"proxy_set_header {name} {value};" for name, value in _HEADERS.items()
+}
+_MAX_FILES: Final = 100  # A file can include itself.
+_SIZE: Final = re.compile(r"""["']?([0-9]{1,12})([km]?)["']?""", re.IGNORECASE)
+_UNITS: Final = {"": 1, "k": 1 << 10, "m": 1 << 20}
+
+
+def parse(text: str) -> list[Directive]:
+    """Return a file's directives, with those of the files on this node that it includes."""
+    seen: list[str] = []
+
+    def read(pattern: str) -> Iterator[str]:
+        for path in map(Path, sorted(glob.glob(pattern))):  # noqa: PTH207
+            with contextlib.suppress(OSError):
+                if path.is_absolute() and path.is_file() and len(seen) < _MAX_FILES:
+                    seen.append(pattern)
+                    yield path.read_text(errors="replace")
+
+    return nginx_directives.parse(text, read)
+
+
+def add_headers(text: str, http_block: Sequence[Directive]) -> tuple[str, str]:
+    """Return the headers that a site's top level inherits, and its file with those of locations."""
+    block, inherited = parse(text), _DEFAULT_LINES | _own_headers(http_block)
+    for offset, lines in sorted(_list_insertions(block, inherited), reverse=True):
+        text = f"{text[:offset]} {lines} {text[offset:]}"  # The line numbers stay the same.
+    return _missing_headers(block, inherited), text
+
+
+def _own_headers(block: Iterable[Directive]) -> dict[str, str]:
+    lines: dict[str, str] = {}
+    for item in block:
+        if item.name == "proxy_set_header":
+            lines[item.value.lower()] = lines.get(item.value.lower(), "") + str(item)
+    return lines
+
+
+def _missing_headers(block: Iterable[Directive], inherited: Mapping[str, str]) -> str:
+    own = _own_headers(block)
+    return " ".join(line for name, line in inherited.items() if name not in own)
+
+
+def _list_insertions(
+    block: Sequence[Directive], inherited: Mapping[str, str]
+) -> Iterator[tuple[int, str]]:
+    """Skip the locations for other servers, which may depend on nginx's own default for Host."""
+    inherited = {**inherited, **_own_headers(block)}
+    for item in block:
+        if item.name == "location" and item.block_start is not None:
+            if passes_to_service(item):
+                yield item.block_start, _missing_headers(item.children, inherited)
+            yield from _list_insertions(item.children, inherited)
+
+
+def largest_size(block: Iterable[Directive], name: str) -> int:
+    """Return the largest number of bytes that the directives with this name set, or 0."""
+    sizes = (_SIZE.fullmatch(item.tokens[-1]) for item in walk(block) if item.name == name)
+    return max((int(size[1]) * _UNITS[size[2].lower()] for size in sizes if size), default=0)
+
+
+class Faults:
+    """The include files that nginx has loaded, but that make requests fail on this node."""
+
+    def __init__(self, apps_directory: Path, user: str) -> None:
+        self._apps_directory = apps_directory
+        self._user = user
+        self._files: dict[str, tuple[str, list[Path]]] = {}
+
+    def read(self, table: SiteTable) -> None:
+        """Parse the files of a table that nginx has loaded."""
+        texts = {name: site.include for name, site in table.sites.items()}
+        if table.include:
+            texts[HTTP_BLOCK] = table.include
+        self._files = {}
+        for name, text in texts.items():
+            block = parse(text)
+            directories = list(_list_directories(block, self._apps_directory))
+            self._files[name] = next(find_failures(block), ""), directories
+
+    def check(self) -> dict[str, str]:
+        """Return the fault of each site, or "". Directories come and go with the replicas."""
+        faults = {}
+        for name, (failure, directories) in self._files.items():
+            reasons = (_why_unreadable(directory, self._user) for directory in directories)
+            faults[name] = failure or next(filter(None, reasons), "")
+        return faults
+
+
+def _list_directories(block: Sequence[Directive], root: Path) -> Iterator[Path]:
+    """Yield the directories below `root` whose files are served without a fallback."""
+    has_fallback = any(
+        item.tokens[-1].startswith("@") and (item.name == "try_files" or "404" in item.tokens)
+        for item in block
+    )
+    for item in block:
+        path = Path(item.value)
+        is_local = item.name in {"root", "alias"} and path.is_relative_to(root)
+        if is_local and not has_fallback and "$" not in item.value:
+            yield path
+        yield from _list_directories(item.children, root)
+
+
+def _why_unreadable(directory: Path, user: str) -> str:
+    """Return why nginx cannot serve the files of a directory on this node, or ""."""
+    groups = os.getgrouplist(user, pwd.getpwnam(user).pw_gid)
+    try:
+        modes = [path.stat() for path in (directory, *directory.parents)]
+    except OSError:
+        problem = "does not exist on this node"
+    else:
+        if all(i.st_mode & (stat.S_IXGRP if i.st_gid in groups else stat.S_IXOTH) for i in modes):
+            return ""
+        problem = f"is not readable by the user {user}"
+    return (
+        f"the include file serves {directory}, which {problem}: use a service for these files, as"
+        ' in "Serve static files" in the manual'
+    )
