@@ -1,0 +1,38 @@
+# Settings that the services below share. `<<: *name` includes them.
+x-options: &options
+  sandbox: true                   # a read-only system, with a private /tmp
+  private_network: true           # only this stack can connect, by service name
+  secret_env: {DB_PASSWORD: db-password}
+
+services:
+  db:
+    image: host                   # run directly on the server, without a container
+    user: mysql
+    command: sh start.sh
+    healthcheck:
+      test: mariadb-admin --no-defaults --socket=/tmp/mysql.sock --user=root ping
+      interval: 5s
+      start_period: 10m           # time to recover after a power cut
+    stop_grace_period: 2m
+    x-swarmd:
+      <<: *options
+      artifact: ./mariadb
+      data_directory: true        # outlives updates and reboots
+
+  web:
+    image: host
+    user: www-data
+    command: sh start.sh          # php-fpm, and an nginx that translates HTTP for it
+    depends_on: {db: {condition: service_healthy}}
+    healthcheck: {interval: 5s, timeout: 5s}
+    x-swarmd:
+      <<: *options
+      artifact: ./app
+      artifact_setup: ln -sT /tmp/data/uploads public/uploads
+      data_name: files            # uploads and sessions
+      shared_data: true           # lets the old release serve until the new one is healthy
+      domains: [shop.localhost]
+      health_http: /up
+
+secrets:
+  db-password: {external: true, name: shop-db}
