@@ -77,9 +77,10 @@ def test_two_commands_make_three_managers(cloud, servers):
 
 def test_plan_names_the_replicas_that_will_be_down(cloud):
     output = cloud.client.check(DRY_RUN)
-    heading, *_, affected = PLAN.splitlines()
+    heading, *_, affected, only_here = PLAN.splitlines()
     assert output.startswith(heading)
     assert f"down during the reboot: files.1, shop_db.1\n{affected}" in output
+    assert only_here.partition(": ")[2] in " ".join(output.partition("only here:")[2].split())
     assert re.search(r"3\. node\d \(leader", output)
 
 
