@@ -65,6 +65,12 @@ class TaskCondition(_Condition):
     """The task waits for the only node that may run it."""
     DATA_WAIT = "err", "pinned to its data, which {}; {}", r"pinned to its data, which ([^;]*)"
     """The form of PINNED for a directory that may be empty or outdated, with a remedy."""
+    NODE_REMOVED = (
+        "err",
+        "pinned to the removed server {}; to run it on another one, {}",
+        r"pinned to the removed server ([^;]*)",
+    )
+    """The form of PINNED for a constraint that names a removed node, with a remedy."""
     KEPT = "err", "kept on {}"
     """A node-loss policy or a pause keeps the task on a node that is down."""
     WAITING = "err", "waiting for {}"

@@ -77,10 +77,11 @@ async def deploy_file(
         existing = await list_stack_objects(control, "service", name)
         previous = EndpointSettings.of_stack(name, existing)
         bound_to = previous.node_id if previous else own_id
-        for node in (node for node in members if own_id != node.id == bound_to):
+        owner = next((node for node in members if node.id == bound_to), None)
+        if owner and owner.id != own_id:
             raise FailedPreconditionError(
-                f"stack {name} belongs to {display_name(node)}, so nothing was changed: repeat this"
-                " there, choose another name with --name, or remove that node first"
+                f"stack {name} belongs to {display_name(owner)}, so nothing was changed: repeat"
+                " this there, choose another name with --name, or remove that node first"
             )
         plan = await asyncio.to_thread(make_plan, name, path, state_dir, existing, variables)
         obsolete = () if request.prune else sorted(existing.keys() - plan.stack.services.keys())

@@ -71,8 +71,8 @@ def make_plan(
     report, old = read_report(state_dir), unit.find_predecessor(path, state_dir)
     previous = EndpointSettings.of_stack(name, existing)
     is_here = previous.node_id == report["node_id"] if previous else bool(existing)
-    if old and not is_here:  # The stack of a removed node replaces this host's supervisord.
-        previous = None
+    # The stack of a removed node replaces this host's supervisord, as a new one would.
+    previous = None if old and not is_here else previous
     record = unit.find_record(state_dir, name) if previous else None
     previous = previous and unit_settings.with_last_start(previous, record)
     old = None if old and is_here and not old.pid else old

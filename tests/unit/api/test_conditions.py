@@ -197,9 +197,16 @@ def test_data_wait_is_a_kind_of_pin():
     assert "may be on b" == TaskCondition.DATA_WAIT.detail(status)
 
 
+def test_removed_node_is_a_kind_of_pin():
+    status = api.TaskStatus(err="pinned to the removed server b; to run it on another one, x; y")
+    assert {TaskCondition.NODE_REMOVED, TaskCondition.PINNED} == held(TaskCondition, status)
+    assert "b" == TaskCondition.NODE_REMOVED.detail(status)
+
+
 def test_every_condition_and_label_has_a_released_example():
     examples = {*ERRORS.values(), *MESSAGES.values(), *NODES.values()}.union(*UPDATES.values())
-    examples |= {TaskCondition.DATA_LOCKED, TaskCondition.DATA_WAIT}  # in the previous tests
+    # These are in the previous tests.
+    examples |= {TaskCondition.DATA_LOCKED, TaskCondition.DATA_WAIT, TaskCondition.NODE_REMOVED}
     assert {None, *TaskCondition, *UpdateCondition, *NodeCondition} == examples
     labels = {label.key for name, label in vars(TaskLabel).items() if name.isupper()}
     assert labels == {key for _, key, _, _ in LABELS}

@@ -11,7 +11,6 @@ from swarmd.store import ReadTx, get_cluster
 from swarmd.system import endpoint_variables
 
 _MAX_HOSTNAMES: Final = 1_000
-_PREFIX: Final = TaskCondition.PINNED.text("the removed server")
 
 
 class RemovedNodes:
@@ -37,11 +36,10 @@ class RemovedNodes:
         revoked = (get_cluster(tx) or api.Cluster()).blacklisted_certificates
         if not (command or node_id in revoked):
             return ""  # A user wrote this constraint, and its node may never have existed.
-        hostname = self._hostnames.get(node_id)
-        if not hostname and task.status.err.startswith(_PREFIX):
-            return task.status.err  # An earlier leader may have known the name.
+        # An earlier leader may have known the name.
+        hostname = self._hostnames.get(node_id) or TaskCondition.NODE_REMOVED.detail(task.status)
         fix = f"repeat its `{command}` command there" if command else _change(task, constraint)
-        return f"{_PREFIX} {hostname or node_id}; to run it on another one, {fix}"
+        return TaskCondition.NODE_REMOVED.text(hostname or node_id, fix)
 
 
 def _original_command(task: api.Task) -> str:
