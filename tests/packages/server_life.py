@@ -21,7 +21,7 @@ PREPARE, ENABLE = EXAMPLE.blocks("Prepare the server")
 DEPLOY, UPLOAD = EXAMPLE.blocks("Deploy")
 (MOVE,) = EXAMPLE.blocks("Add servers")
 BACK_UP, RESTORE = EXAMPLE.blocks("Back up and restore")
-ADD = "swarmctl node add ssh://root@{} --manager --package /srv/dist/swarmd_*.deb"
+ADD = "swarmctl node add ssh://root@{} --manager"
 START_PROGRAM = "cd /root; swarmd start ticker -- sleep infinity"
 REQUEST = f"{CURL} -k --max-time 3 --resolve shop.localhost:443:$address https://shop.localhost"
 START_WRITING = f"""
@@ -45,7 +45,7 @@ def layered():
 @pytest.fixture(scope="module")
 def template(cloud):
     server = cloud.add_server("template", "10.0.0.9")
-    server.check(f"{INSTALL_SSH}\napt-get update\n{PREPARE}")
+    server.check(f"{INSTALL_SSH}\napt-get update\n{PREPARE}apt install /srv/dist/swarmd_*.deb")
     cloud.power_off(server)
     return server.tree
 
@@ -75,7 +75,7 @@ def refusal(server, command):
 
 def test_site_grows_to_three_servers(cloud, servers):
     node1, node2, _ = servers
-    node1.check("apt-get install /srv/dist/swarmd_*.deb; systemctl enable --now swarmd")
+    node1.check("systemctl enable --now swarmd")
     assert "compose.yml</a>" in node1.check(ENABLE + DEPLOY + UPLOAD)
     cloud.client.check(START_WRITING)
     for address in ADDRESSES[1:]:
@@ -121,6 +121,7 @@ def test_dead_server_is_replaced_under_its_name_and_address(cloud, template, ser
 
 def test_first_server_retires_itself_after_an_interruption(cloud, servers):
     node1, node2, node3 = servers
+    node1.check(MOVE.replace("node2", "node1"))
     dry_run, retire = RETIRE.splitlines()
     plan = node1.check(dry_run)
     assert plan.index("directory of shop_db.1") < plan.index("directory of shop_files.1")

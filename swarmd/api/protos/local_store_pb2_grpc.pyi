@@ -32,7 +32,7 @@ class LocalStoreStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> LocalStoreAsyncStub: ...
     GetOwnPayloads: _grpc.UnaryUnaryMultiCallable[_local_store_pb2.GetOwnPayloadsRequest, _local_store_pb2.GetOwnPayloadsResponse]
-    """Returns secrets and configs of this node's pinned and global tasks. Only the control socket
+    """Returns secrets and configs of the tasks that this node may resume. Only the control socket
     accepts the call.
     """
 
@@ -40,7 +40,7 @@ class LocalStoreStub:
 class LocalStoreAsyncStub(LocalStoreStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     GetOwnPayloads: _aio.UnaryUnaryMultiCallable[_local_store_pb2.GetOwnPayloadsRequest, _local_store_pb2.GetOwnPayloadsResponse]  # type: ignore[assignment]
-    """Returns secrets and configs of this node's pinned and global tasks. Only the control socket
+    """Returns secrets and configs of the tasks that this node may resume. Only the control socket
     accepts the call.
     """
 
@@ -51,7 +51,7 @@ class LocalStoreServicer(metaclass=_abc_1.ABCMeta):
         request: _local_store_pb2.GetOwnPayloadsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_local_store_pb2.GetOwnPayloadsResponse, _abc.Awaitable[_local_store_pb2.GetOwnPayloadsResponse]]:
-        """Returns secrets and configs of this node's pinned and global tasks. Only the control socket
+        """Returns secrets and configs of the tasks that this node may resume. Only the control socket
         accepts the call.
         """
 

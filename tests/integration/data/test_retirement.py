@@ -14,6 +14,7 @@ from tests.integration.data.cluster import (
     swarmd,
     wait_starts,
 )
+from tests.support.advice import follow
 from tests.support.cluster import RealNode, wait
 
 HELD = "the data directory of db.1"
@@ -81,17 +82,8 @@ def test_retirement_is_refused_before_any_change(one, two, tmp_path):
     assert "the only copy of the cluster's state" in refusal(one, "node", "retire", "one")
     ctl(one, "node", "pause", "one")
     mount = f"--mount=type=bind,source={tmp_path},target={tmp_path}"
-    ctl(
-        one,
-        "service",
-        "create",
-        "--name=files",
-        "--update-monitor=1ms",
-        mount,
-        "host",
-        "sleep",
-        "1000",
-    )
+    flags = ("--name=files", "--update-monitor=1ms", mount)
+    ctl(one, "service", "create", *flags, "host", "sleep", "1000")
     ctl(one, "node", "activate", "one")
     assert f"the data of files.1 in {tmp_path}" in refusal(one, "node", "retire", "--yes", "two")
     assert f"the data of files.1 in {tmp_path}" in refused_leave(two)
@@ -101,6 +93,19 @@ def test_retirement_is_refused_before_any_change(one, two, tmp_path):
     ctl(one, "service", "create", *flags, "host", "sleep", "1000")
     assert "scale down or stop web" in refusal(one, "node", "retire", "--dry-run", "two")
     assert ctl(one, "node", "ls", "--format={{.Availability}}").split() == ["Active"] * 2
+
+
+def test_service_that_requires_a_dead_server_says_so(one, two):
+    (node_id,) = ctl(one, "node", "ls", "-q", "-f", "role=worker").split()
+    flags = ("--name=web", f"--constraint=node.id=={node_id}", "--update-monitor=1ms")
+    ctl(one, "service", "create", *flags, "host", "sleep", "1000")
+    swarmd(two, "stop", "--tasks")
+    wait_down(one)
+    assert "the service web, which requires" in ctl(one, "node", "retire", "--yes", "two")
+    wait(lambda: "removed server two" in ctl(one, "service", "ps", "--no-trunc", "web"))
+    tasks = ctl(one, "service", "ps", "--no-trunc", "web")
+    follow(one, tasks, "swarmctl service update --constraint-rm")
+    wait(lambda: "No problems" in one.swarmd("status", "--check").stdout)
 
 
 @pytest.mark.usefixtures("database")

@@ -155,6 +155,7 @@ def test_workers_can_call_only_agent_methods():
         "Discovery": "Follow",
         "Dispatcher": "Assignments Heartbeat Session Tasks UpdateTaskStatus UpdateVolumeStatus",
         "LogBroker": "ListenSubscriptions PublishLogs",
+        "Maintenance": "ListHoldings",
         "NodeCalls": "AnswerCall WatchCalls",
         "NodeLoss": "FollowProbes RenewLeases ReportProbes",
         "Proxy": "FollowSites ReportSites",

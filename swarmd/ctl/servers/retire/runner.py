@@ -121,7 +121,8 @@ async def _through_other_manager(
 
 async def _run(steps: Steps, place: str) -> None:
     lock, seconds, name = steps.lock, steps.seconds, display_name(steps.plan.node)
-    resume = f"To resume, run `swarmctl {f'--host {place} ' if place else ''}node retire {name}`."
+    resume = f"To resume, run `swarmctl node retire {name}`"
+    resume += f" on a manager, such as {place}." if place else "."
     await retry(lock.save, seconds)
     try:
         async with background(lock.defend()):

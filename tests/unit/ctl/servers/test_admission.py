@@ -28,7 +28,7 @@ def manager(name="one", state="READY", version="", **status):
     [
         ("new", "stopped", None, ""),
         ("ONE", "stopped", None, "set-hostname"),
-        ("two", "stopped", None, "`swarmctl node rm id-two`"),
+        ("two", "stopped", None, "`swarmctl node retire id-two`"),
         ("one", "ready", ("id-one", "other"), "another cluster (other)"),
         ("new", "ready", ("id-new", "ours"), "was removed"),
         ("copy", "stopped", ("id-one", "ours"), "identity of one"),
