@@ -119,32 +119,31 @@ def test_dead_server_is_replaced_under_its_name_and_address(cloud, template, ser
     check_site(cloud, *servers)
 
 
-def test_first_server_retires_itself_after_an_interruption(cloud, servers):
+def test_server_with_the_data_retires_itself_after_an_interruption(cloud, servers):
+    """node1 still has older copies of the data, so it has to move to node3."""
     node1, node2, node3 = servers
-    node1.check(MOVE.replace("node2", "node1"))
-    dry_run, retire = RETIRE.splitlines()
-    plan = node1.check(dry_run)
-    assert plan.index("directory of shop_db.1") < plan.index("directory of shop_files.1")
-    node1.check(f"systemd-run -u client -p StandardOutput=file:/run/retire.log {retire}")
-    node1.wait("grep Stopping /run/retire.log")
-    node1.check("systemctl kill --signal=KILL client")
-    assert "Resuming" in node1.check(retire)
-    assert sorted(node2.check("swarmctl node ls --format {{.Hostname}}").split()) == [
-        "node2",
-        "node3",
-    ]
-    check_site(cloud, node2, node3)
+    node3.check(f"swarmd rm ticker; {START_PROGRAM}")
+    allow_login(node2, node3, ADDRESSES[2])
+    dry_run, retire = RETIRE.replace("node1", "node2").splitlines()
+    plan = node2.check(dry_run)
+    assert plan.index("of shop_db.1 to node3") < plan.index("of shop_files.1 to node3")
+    node2.check(f"systemd-run -u client -p StandardOutput=file:/run/retire.log {retire}")
+    node2.wait("grep Stopping /run/retire.log", 120)
+    node2.check("systemctl kill --signal=KILL client")
+    assert "Resuming" in node2.check(retire)
+    assert node1.check("swarmctl node ls --format {{.Hostname}} | sort") == "node1\nnode3"
+    check_site(cloud, node1, node3)
 
-    node1.run("reboot")
-    cloud.finish_reboot(node1)
-    assert node1.run("swarmd status")[0] == 3
-    node1.check("test -d /var/lib/swarmd-apps/data/shop_db/1/mysql/shop")
+    node2.run("reboot")
+    cloud.finish_reboot(node2)
+    assert node2.run("swarmd status")[0] == 3
+    node2.check("test -d /var/lib/swarmd-apps/data/shop_db/1/mysql/shop")
 
 
 def test_cluster_shrinks_to_one_server_without_losing_a_write(cloud, servers):
-    _, node2, node3 = servers
-    allow_login(node3, node2, ADDRESSES[1])
-    node3.check(f"swarmd rm ticker; {START_PROGRAM}; swarmctl node retire node2")
+    node1, _, node3 = servers
+    allow_login(node3, node1, ADDRESSES[0])
+    node3.check(RETIRE)
     check_site(cloud, node3)
     node3.run("reboot")
     cloud.finish_reboot(node3)
