@@ -5,7 +5,6 @@ import socket
 import psutil
 import pytest
 
-from swarmd import api
 from swarmd.state.mirror import read_report
 from swarmd.state.state_dir import StateDir
 from tests.support.cluster import RealNode, wait
@@ -160,7 +159,7 @@ def test_stack_of_a_removed_server_is_deployed_on_another(flags, has_supervisord
         assert "belongs to web" in site.deploy(flags, status=1)
 
         assert new.ctl("node", "demote", old_id).returncode == 0
-        wait(lambda: new.node(old_id).role == api.NodeRole.WORKER, "the demotion")
+        wait(lambda: old.report.get("role") == "worker", "the demotion")
         old.kill_all()
         assert new.ctl("node", "rm", "--force", old_id).returncode == 0
         reason = "the removed server web; to run it on another one, repeat its `swarmd deploy`"
