@@ -157,10 +157,11 @@ class LocalRestarts:
         self._from_previous_boot.discard(task_id)
 
     def needs_confirmation(self, task: api.Task) -> bool:
-        """Return whether the task must wait, because a manager may have moved it since it ran."""
-        is_unconfirmed = task.id in self._from_previous_boot and not self._contact.has_connected
-        if not is_unconfirmed or tasks.cannot_move(task):
+        """Return whether the task must wait, because a manager may move or replace it."""
+        if task.id not in self._from_previous_boot or self._contact.has_connected:
             return False
+        if tasks.cannot_move(task):
+            return self._expects_own_manager()
         return self._expects_manager() or not (self._is_alone or may_resume(task))
 
     def _expects_manager(self) -> bool:

@@ -374,6 +374,18 @@ async def test_movable_task_resumes_once_a_manager_is_overdue(
         assert node.starts(task) == [starts]
 
 
+@virtual_time
+async def test_pinned_task_of_the_only_node_waits_for_its_slow_manager(tmp_path):
+    node, task = Node(tmp_path), make_task("db", pin=True)
+    node.is_alone = True
+    async with node.agent(task, connected=True):
+        await node.shut_down()
+    async with node.agent():
+        assert node.starts(task) == [1]  # The manager would stop it in the middle of its start.
+        await asyncio.sleep(25)
+        assert node.starts(task) == [2]
+
+
 @pytest.mark.parametrize(("reboots", "starts"), [(False, 2), (True, 1)])
 @virtual_time
 async def test_pending_restart_of_a_movable_task_waits_after_a_reboot(tmp_path, reboots, starts):
