@@ -12,6 +12,7 @@ SERVICE_VARIABLE: Final = re.compile(r"\$\{?swarmd_service\b")
 _TOKEN: Final = re.compile(
     r"""#[^\n]*|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|[;{}]|(?:\\.|\$\{|[^\s;{])+""", re.DOTALL
 )
+_FIXED_PATH: Final = re.compile(SERVICE_VARIABLE.pattern + r"\}?(/[^$]*)$")
 _DELIMITERS: Final = {";", "{", "}"}
 _MAX_DEPTH: Final = 20
 _CONNECTION_SETTINGS: Final = {"proxy_bind", "proxy_connect_timeout", "proxy_socket_keepalive"}
@@ -118,7 +119,10 @@ def find_ignored(block: Sequence[Directive], *, is_domain: bool) -> Iterator[str
     reasons = [(item, _why_ignored(item, names, is_domain=is_domain)) for item in block]
     for location in walk(block if is_domain else ()):
         if location.name == "location" and passes_to_service(location):
-            reasons += [(item, _why_not_relayed(item)) for item in location.children]
+            reasons += [
+                (item, _why_not_relayed(item) or _why_path_is_lost(item, location))
+                for item in location.children
+            ]
         elif location.name == "location" and not has_root and _lacks_handler(location):
             reason = "does not reach the service: add `proxy_pass http://$swarmd_service;` to it"
             reasons.append((location, reason))
@@ -157,6 +161,16 @@ def _why_not_relayed(item: Directive) -> str:
         if (header, value) == ("connection", "keep-alive"):
             return "has no effect, because each request has its own connection: remove it"
     return ""
+
+
+def _why_path_is_lost(item: Directive, location: Directive) -> str:
+    """After a variable, nginx replaces the request's whole path instead of the matched prefix."""
+    is_prefix = location.value == "^~" or location.value.startswith("/")
+    is_internal = any(child.name == "internal" for child in location.children)
+    path = _FIXED_PATH.search(item.value) if item.name == "proxy_pass" else None
+    if not (path and is_prefix) or is_internal:
+        return ""
+    return f"would send every request to {path[1]}: remove that path, or use `rewrite ... break;`"
 
 
 def _lacks_handler(location: Directive) -> bool:

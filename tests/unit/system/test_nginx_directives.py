@@ -49,6 +49,8 @@ def test_any_text_is_parsed(parts):
         ("location /admin { allow 10.0.0.1; deny all; }", "add `proxy_pass"),
         ("location ~ \\.php$ { fastcgi_pass $swarmd_service; }", "accepts only HTTP"),
         ("location /a { uwsgi_pass '${swarmd_service}'; }", "accepts only HTTP"),
+        ("location /a/ { proxy_pass http://$swarmd_service/; }", "every request to /:"),
+        ("location ^~ /a { proxy_pass 'http://${swarmd_service}/a'; }", "every request to /a:"),
         ("fastcgi_buffer_size 64k;", "proxy_ directive"),
         ("proxy_http_version 1.0;", "HTTP/1.1"),
         ("proxy_set_header Connection Keep-Alive;", "its own connection"),
@@ -64,6 +66,9 @@ def test_line_without_effect_is_found(text, reason):
     "text",
     [
         "proxy_set_header Host $host; proxy_set_header Connection ''; proxy_http_version 1.1;",
+        "location = /a { proxy_pass http://$swarmd_service/b; }",
+        "location /auth { internal; proxy_pass http://$swarmd_service/check; }",
+        "location /a { proxy_pass http://$swarmd_service/b$request_uri; }",
         "location /a { deny all; access_log off; }",
         "root /srv; location /a/ { expires 1d; }",
         "location /a { proxy_connect_timeout 9; proxy_http_version 1.0; proxy_pass http://b; }",

@@ -98,8 +98,7 @@ def largest_size(block: Iterable[Directive], name: str) -> int:
 class Faults:
     """The include files that nginx has loaded, but that make requests fail on this node."""
 
-    def __init__(self, apps_directory: Path, user: str) -> None:
-        self._apps_directory = apps_directory
+    def __init__(self, user: str) -> None:
         self._user = user
         self._files: dict[str, tuple[str, list[Path]]] = {}
 
@@ -111,44 +110,52 @@ class Faults:
         self._files = {}
         for name, text in texts.items():
             block = parse(text)
-            directories = list(_list_directories(block, self._apps_directory))
-            self._files[name] = next(find_failures(block), ""), directories
+            self._files[name] = next(find_failures(block), ""), list(_list_served_paths(block))
 
     def check(self) -> dict[str, str]:
         """Return the fault of each site, or "". Directories come and go with the replicas."""
         faults = {}
-        for name, (failure, directories) in self._files.items():
-            reasons = (_why_unreadable(directory, self._user) for directory in directories)
+        for name, (failure, paths) in self._files.items():
+            reasons = (_why_unreadable(path, self._user) for path in paths)
             faults[name] = failure or next(filter(None, reasons), "")
         return faults
 
 
-def _list_directories(block: Sequence[Directive], root: Path) -> Iterator[Path]:
-    """Yield the directories below `root` whose files are served without a fallback."""
+def _list_served_paths(block: Sequence[Directive]) -> Iterator[Path]:
+    """Yield the files and directories that are served from the disk without a fallback."""
     has_fallback = any(
         item.tokens[-1].startswith("@") and (item.name == "try_files" or "404" in item.tokens)
-        for item in block
+        for item in walk(block)
     )
     for item in block:
-        path = Path(item.value)
-        is_local = item.name in {"root", "alias"} and path.is_relative_to(root)
-        if is_local and not has_fallback and "$" not in item.value:
-            yield path
-        yield from _list_directories(item.children, root)
+        is_fixed = item.value.startswith("/") and "$" not in item.value
+        if item.name in {"root", "alias"} and is_fixed and not has_fallback:
+            yield Path(item.value)
+        yield from _list_served_paths(item.children)
 
 
-def _why_unreadable(directory: Path, user: str) -> str:
-    """Return why nginx cannot serve the files of a directory on this node, or ""."""
-    groups = os.getgrouplist(user, pwd.getpwnam(user).pw_gid)
+def _why_unreadable(path: Path, user: str) -> str:
+    """Return why nginx cannot serve a file or directory on this node, or ""."""
+    account = pwd.getpwnam(user)
     try:
-        modes = [path.stat() for path in (directory, *directory.parents)]
-    except OSError:
-        problem = "does not exist on this node"
-    else:
-        if all(i.st_mode & (stat.S_IXGRP if i.st_gid in groups else stat.S_IXOTH) for i in modes):
+        target = path.resolve(strict=True)
+        if all(_may_open(part, account) for part in (target, *target.parents, *path.parents)):
             return ""
         problem = f"is not readable by the user {user}"
+    except (OSError, RuntimeError):
+        problem = "does not exist on this node"
     return (
-        f"the include file serves {directory}, which {problem}: use a service for these files, as"
-        ' in "Serve static files" in the manual'
+        f"the include file serves {path}, which {problem}: provide it on every node, or use a"
+        ' service as in "Serve static files" in the manual'
     )
+
+
+def _may_open(path: Path, account: pwd.struct_passwd) -> bool:
+    """Return whether a user may search a directory or read a file. Any ACL counts as access."""
+    info = path.stat()
+    bit = stat.S_IXOTH if stat.S_ISDIR(info.st_mode) else stat.S_IROTH
+    if info.st_uid == account.pw_uid:
+        bit <<= 6
+    elif info.st_gid in os.getgrouplist(account.pw_name, account.pw_gid):
+        bit <<= 3
+    return bool(info.st_mode & bit) or "system.posix_acl_access" in os.listxattr(path)

@@ -11,7 +11,6 @@ from swarmd.clock import Clock
 from swarmd.concurrency import Watched, background
 from swarmd.errors import SwarmError
 from swarmd.state import cache_files
-from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import StateDir
 from workers.agent.networks.proxy import config, containment, includes
@@ -40,7 +39,7 @@ class Keeper:
         # A restart of the agent keeps the last result. After a boot, the check fails at first.
         self._health = Health(connectivity, clock, was_cut_off=not self._nginx.is_healthy())
         self._cache = MirroredFile(state_dir.proxy_sites)
-        self._faults = includes.Faults(ArtifactDirs(state_dir).root, config.USER)
+        self._faults = includes.Faults(config.USER)
         self._loaded = SiteTable()
         """The last table that nginx accepted."""
         self._handled: SiteTable | None = None
