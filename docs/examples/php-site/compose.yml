@@ -25,12 +25,15 @@ services:
     command: sh start.sh          # php-fpm, and an nginx that translates HTTP for it
     depends_on: {db: {condition: service_healthy}}
     healthcheck: {interval: 5s, timeout: 5s}
+    deploy:
+      update_config: {order: start-first}   # the old release serves until the new one is healthy
+      rollback_config: {order: start-first}
     x-swarmd:
       <<: *options
       artifact: ./app
       artifact_setup: ln -sT /tmp/data/uploads public/uploads
       data_name: files            # uploads and sessions
-      shared_data: true           # lets the old release serve until the new one is healthy
+      shared_data: true           # both releases can use the data at the same time
       domains: [shop.localhost]
       health_http: /up
 

@@ -6,6 +6,7 @@ import os
 import re
 import shutil
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -92,6 +93,21 @@ def test_directory_that_a_node_lacks_is_reported(net: Lan, cluster: Cluster, tmp
         assert "pid" in cluster.get("https://other.internal/a.css").text
 
 
+@pytest.mark.parametrize(
+    "rule", ["location /a.css {{ root {}; }}", "location /a {{ alias {}/a.css; }}"]
+)
+def test_path_that_the_proxy_cannot_read_is_refused(cluster: Cluster, tmp_path: Path, rule):
+    cluster.create("web", "other.internal")
+    path, rule = tmp_path / "site.conf", rule.format(directory := cluster.manager.root / "files")
+    assert "does not exist" in include(cluster, path, rule).stderr
+    directory.mkdir(mode=0o700)
+    (directory / "a.css").write_text("one")
+    assert "not readable" in include(cluster, path, rule).stderr
+    directory.chmod(0o711)
+    assert include(cluster, path, rule).returncode == 0
+    assert cluster.get(f"https://other.internal{rule.split()[1]}").text == "one"
+
+
 def upload(cluster: Cluster, node: NetNode, content: str) -> str:
     """Upload a file, and return its URL."""
     header = f'Content-Disposition: form-data; name="file"; filename="{len(content)}"'
@@ -122,8 +138,13 @@ def test_php_site(net: Lan, cluster: Cluster, tmp_path: Path):
 
         for name in ("shop_files.1", "shop_db.1"):
             cluster.ctl("data", "move", name, "node2")
+        (client := cluster.client()).wait(worker.host.address, URL, 200)
         (project / "app/public/static/site.css").write_text("two")
-        deploy(cluster, project, stack)
+        with ThreadPoolExecutor() as pool:
+            deployment = pool.submit(deploy, cluster, project, stack)
+            while not deployment.done():
+                assert client.request(worker.host.address, URL).status == 200
+            deployment.result()
 
         for count, node in enumerate((cluster.manager, worker), 2):
             assert cluster.get(f"{URL}/static/site.css", node=node).text == "two"
