@@ -76,7 +76,7 @@ def test_directory_that_a_node_lacks_is_reported(net: Lan, cluster: Cluster, tmp
     path, rules = tmp_path / "site.conf", f"location /a.css {{ root {link}; }}"
     cluster.create("web", "other.internal", f"--artifact={tmp_path}/app", "--user=nobody")
     wait(link.exists, "the link")
-    assert "not readable by the user swarmd-proxy" in include(cluster, path, rules).stderr
+    assert "not accessible to the user swarmd-proxy" in include(cluster, path, rules).stderr
     cluster.ctl("service", "update", "--user=root", "web")
     wait(lambda: link.stat().st_uid == os.getuid(), "the new release")
     assert include(cluster, path, rules).returncode == 0
@@ -102,10 +102,16 @@ def test_path_that_the_proxy_cannot_read_is_refused(cluster: Cluster, tmp_path: 
     assert "does not exist" in include(cluster, path, rule).stderr
     directory.mkdir(mode=0o700)
     (directory / "a.css").write_text("one")
-    assert "not readable" in include(cluster, path, rule).stderr
+    assert "not accessible" in include(cluster, path, rule).stderr
     directory.chmod(0o711)
     assert include(cluster, path, rule).returncode == 0
     assert cluster.get(f"https://other.internal{rule.split()[1]}").text == "one"
+
+
+def test_missing_socket_is_refused(cluster: Cluster, tmp_path: Path):
+    cluster.create("web", "other.internal")
+    rule = f"location ~ [.]php$ {{ fastcgi_pass unix:{tmp_path}/php.sock; }}"
+    assert "php.sock, which does not exist" in include(cluster, tmp_path / "site.conf", rule).stderr
 
 
 def upload(cluster: Cluster, node: NetNode, content: str) -> str:

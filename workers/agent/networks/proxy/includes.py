@@ -39,6 +39,8 @@ _DEFAULT_LINES: Final = {
 }
 _MAX_FILES: Final = 100  # A file can include itself.
 _SIZE: Final = re.compile(r"""["']?([0-9]{1,12})([km]?)["']?""", re.IGNORECASE)
+_SOCKET: Final = re.compile(r"(?:\w+://)?unix:(/[^:$]+)(?::.*)?")
+_NEEDED_BITS: Final = {stat.S_IFDIR: stat.S_IXOTH, stat.S_IFSOCK: stat.S_IWOTH}
 _UNITS: Final = {"": 1, "k": 1 << 10, "m": 1 << 20}
 
 
@@ -110,19 +112,19 @@ class Faults:
         self._files = {}
         for name, text in texts.items():
             block = parse(text)
-            self._files[name] = next(find_failures(block), ""), list(_list_served_paths(block))
+            self._files[name] = next(find_failures(block), ""), list(_list_paths(block))
 
     def check(self) -> dict[str, str]:
         """Return the fault of each site, or "". Directories come and go with the replicas."""
         faults = {}
         for name, (failure, paths) in self._files.items():
-            reasons = (_why_unreadable(path, self._user) for path in paths)
+            reasons = (_why_unusable(path, self._user) for path in paths)
             faults[name] = failure or next(filter(None, reasons), "")
         return faults
 
 
-def _list_served_paths(block: Sequence[Directive]) -> Iterator[Path]:
-    """Yield the files and directories that are served from the disk without a fallback."""
+def _list_paths(block: Sequence[Directive]) -> Iterator[Path]:
+    """Yield the files, directories and sockets that requests need, unless there is a fallback."""
     has_fallback = any(
         item.tokens[-1].startswith("@") and (item.name == "try_files" or "404" in item.tokens)
         for item in walk(block)
@@ -131,29 +133,31 @@ def _list_served_paths(block: Sequence[Directive]) -> Iterator[Path]:
         is_fixed = item.value.startswith("/") and "$" not in item.value
         if item.name in {"root", "alias"} and is_fixed and not has_fallback:
             yield Path(item.value)
-        yield from _list_served_paths(item.children)
+        elif item.name.endswith("_pass") and (socket := _SOCKET.fullmatch(item.value)):
+            yield Path(socket[1])
+        yield from _list_paths(item.children)
 
 
-def _why_unreadable(path: Path, user: str) -> str:
-    """Return why nginx cannot serve a file or directory on this node, or ""."""
+def _why_unusable(path: Path, user: str) -> str:
+    """Return why nginx cannot use a path on this node, or ""."""
     account = pwd.getpwnam(user)
     try:
         target = path.resolve(strict=True)
         if all(_may_open(part, account) for part in (target, *target.parents, *path.parents)):
             return ""
-        problem = f"is not readable by the user {user}"
+        problem = f"is not accessible to the user {user}"
     except (OSError, RuntimeError):
         problem = "does not exist on this node"
     return (
-        f"the include file serves {path}, which {problem}: provide it on every node, or use a"
+        f"the include file uses {path}, which {problem}: provide it on every node, or use a"
         ' service as in "Serve static files" in the manual'
     )
 
 
 def _may_open(path: Path, account: pwd.struct_passwd) -> bool:
-    """Return whether a user may search a directory or read a file. Any ACL counts as access."""
+    """Return whether a user may use a directory, socket or file. Any ACL counts as access."""
     info = path.stat()
-    bit = stat.S_IXOTH if stat.S_ISDIR(info.st_mode) else stat.S_IROTH
+    bit = _NEEDED_BITS.get(stat.S_IFMT(info.st_mode), stat.S_IROTH)
     if info.st_uid == account.pw_uid:
         bit <<= 6
     elif info.st_gid in os.getgrouplist(account.pw_name, account.pw_gid):
