@@ -49,6 +49,8 @@ def test_leave_is_refused_until_the_data_has_moved(one, two):
     assert "swarmctl data move db.1 one" in refused_leave(two)
     two.start()
     ctl(one, "data", "move", "db.1", "one")
+    ctl(one, "node", "activate", "two")
+    assert "--no-copy --allow-stale" in refusal(one, "data", "move", "--empty", "db.1", "two")
     assert two.swarmd("leave").stderr == ""
     wait_down(one)
     assert one.ctl("node", "rm", "two").stderr == ""

@@ -130,7 +130,9 @@ class DataHandler:
 
     def _require_room(self, directory: Directory, size: int) -> None:
         if directory.has_data():
-            use = "" if directory.stale.exists() else ", or use it with --no-copy"
+            use = ", or use it with --no-copy"
+            if directory.stale.exists():
+                use = "; if the newer copy is lost, you can use this with --no-copy --allow-stale"
             raise FailedPreconditionError(
                 f"{directory.path} already has data: delete it with `swarmctl data rm"
                 f" {directory.replica} {self._hostname}`{use}"
