@@ -213,7 +213,8 @@ def test_leave_stops_tasks_and_deletes_cluster_state(manager, worker):
     service = manager.create_service("sleep", "1000", task=constraint)
     manager.wait_running(service, 1)
     result = worker.swarmd("leave")
-    assert (0, "") == (result.returncode, result.stderr)
+    assert 0 == result.returncode
+    assert f"which requires node.id=={node_id}" in result.stderr
     assert {} == worker.task_processes()
     assert [] == files_with(worker.state_dir, node_id)
     manager.remove_service(service, settle=False)
