@@ -44,7 +44,11 @@ PAGE = DocPage(
     "operations/security.md",
     "operations/root-ca.md",
 )
-TESTED_ELSEWHERE = {"swarmctl node inspect", *PAGE.blocks("Add managers")[0].splitlines()}
+TESTED_ELSEWHERE = {
+    "swarmctl node inspect",
+    "swarmctl node retire NODE",
+    *PAGE.blocks("Add managers")[0].splitlines(),
+}
 """Commands that other tests run."""
 KILLING_SECONDS = float(os.environ.get("SWARMD_KILLING_SECONDS", "25"))
 _ROUND_SECONDS = 60.0  # the history is checked after each round
