@@ -88,7 +88,7 @@ class DataHandler:
             case DataCall.ADOPT:
                 await asyncio.to_thread(_adopt, directory)
             case DataCall.CREATE:
-                await self._create(directory)
+                await self._create(directory, is_reset=True)
             case DataCall.MARK_STALE:
                 await asyncio.to_thread(directory.mark_stale, call.stamp, call.successor)
             case DataCall.ACTIVATE:
@@ -108,8 +108,8 @@ class DataHandler:
             case _:
                 raise UnimplementedError("the node does not support this action: upgrade it")
 
-    async def _create(self, directory: Directory) -> None:
-        await asyncio.to_thread(self._require_room, directory, 0)
+    async def _create(self, directory: Directory, *, is_reset: bool = False) -> None:
+        await asyncio.to_thread(self._require_room, directory, 0, is_reset=is_reset)
         self._require_unused(directory)
         await asyncio.to_thread(directory.create)
 
@@ -128,11 +128,11 @@ class DataHandler:
                 f"{directory.path} {obstacle.text}; {replica_data.advice(directory.replica)}"
             )
 
-    def _require_room(self, directory: Directory, size: int) -> None:
+    def _require_room(self, directory: Directory, size: int, *, is_reset: bool = False) -> None:
         if directory.has_data():
             use = ", or use it with --no-copy"
-            if directory.stale.exists():
-                use = "; if the newer copy is lost, you can use this with --no-copy --allow-stale"
+            if directory.stale.exists():  # It is worth using only if there is nothing to copy.
+                use = f"{use} --allow-stale" if is_reset else ""
             raise FailedPreconditionError(
                 f"{directory.path} already has data: delete it with `swarmctl data rm"
                 f" {directory.replica} {self._hostname}`{use}"
