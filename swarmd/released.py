@@ -65,6 +65,7 @@ LOCATIONS = {
     "api.lifecycle.absences:of_agent": "api.released_helpers:of_agent",
     "api.lifecycle.overlap": "api.replicas.overlap",
     "api.lifecycle.overlap:must_finish": "api.released_helpers:must_finish",
+    "api.lifecycle.restarts": "api.lifecycle.task_restarts",
     "api.listening": "api.networking.listening",
     "api.listening:EVERYWHERE": "api.networking.listening:WILDCARD_ADDRESSES",
     "api.listening:is_place": "api.networking.listening:is_bind_address",
@@ -111,7 +112,7 @@ LOCATIONS = {
     "api.reloads:FAILED": "api.conditions:TaskCondition.RELOAD_FAILED.prefix",
     "api.reloads:requested_at": "api.task_labels:TaskLabel.RELOAD.read",
     "api.resources": "api.scheduling.resources",
-    "api.restarts": "api.lifecycle.restarts",
+    "api.restarts": "api.lifecycle.task_restarts",
     "api.restarts:local_restarts": "api.conditions:local_restarts",
     "api.restarts:set_local_restarts": "api.conditions:set_local_restarts",
     "api.revisions": "api.releases.revisions",
@@ -174,6 +175,7 @@ LOCATIONS = {
     "node.signals:Wish": "node.signals:Request",
     "node.signals:Wishes": "node.signals:RequestQueue",
     "state_dir": "state.state_dir",
+    "supervision.restarts": "supervision.worker_restarts",
 }
 _MODULES = {f"swarmd.{old.partition(':')[0]}" for old in LOCATIONS}
 

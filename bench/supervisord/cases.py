@@ -20,7 +20,7 @@ import psutil
 
 from bench.daemon import TIMEOUT
 from bench.supervisord.managers import SLEEP, Manager, Program, cpu_seconds
-from swarmd.api.lifecycle import restarts
+from swarmd.api.lifecycle import task_restarts
 
 PIPE: Final = "started"
 _REPORT: Final = f"echo >{PIPE}"
@@ -131,7 +131,7 @@ class Cases:
         script = f"{_REPORT} && cd {name} && exec {SLEEP}"
         self._edit(Program(name, script, has_overlay=has_overlay, has_private_network=is_private))
         self._time(self._manager.apply, 1)
-        time.sleep(restarts.HOST_STABLE_SECONDS)
+        time.sleep(task_restarts.HOST_STABLE_SECONDS)
         processes = psutil.process_iter(["cwd"])
         (process,) = (item for item in processes if item.info["cwd"] == str(directory))
         return self._time(process.kill, 1)

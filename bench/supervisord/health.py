@@ -12,7 +12,7 @@ import psutil
 
 from bench.daemon import TIMEOUT
 from bench.supervisord.managers import Manager, Program, Swarmd, running_supervisord, running_swarmd
-from swarmd.api.lifecycle import restarts
+from swarmd.api.lifecycle import task_restarts
 
 _PORT: Final = 8080
 _SERVER: Final = f"exec busybox httpd -f -vv -p ${{PORT:-{_PORT}}} 2>>requests"
@@ -45,7 +45,7 @@ def _create(node: Swarmd, *flags: str) -> None:
 
 
 def _recover(manager: Manager, port: int) -> float:
-    time.sleep(restarts.HOST_STABLE_SECONDS)
+    time.sleep(task_restarts.HOST_STABLE_SECONDS)
     wanted = {"name": "busybox", "cwd": str(manager.directory)}
     (server,) = (item for item in psutil.process_iter(list(wanted)) if item.info == wanted)
     begin = time.monotonic()

@@ -61,9 +61,9 @@ from swarmd.state.supervisord_files import link_socket
 from swarmd.supervision.child import Spawn, spawner
 from swarmd.supervision.command import Command, worker_command
 from swarmd.supervision.phases import Phase
-from swarmd.supervision.restarts import Limits
 from swarmd.supervision.supervisor import Observers, Supervisor, WorkerRefusedError, WorkerState
 from swarmd.supervision.template import Template
+from swarmd.supervision.worker_restarts import Limits
 from swarmd.system.boot_ids import process_identity
 
 log = logs.get_logger(__name__)

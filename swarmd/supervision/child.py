@@ -13,8 +13,8 @@ from swarmd.ipc.messages import BadMessageError, Down, Up
 from swarmd.ipc.pipe import LineReader, LineWriter
 from swarmd.supervision.command import Command, import_error, worker_environment
 from swarmd.supervision.exits import wait_for_exit
-from swarmd.supervision.restarts import Limits
 from swarmd.supervision.template import ForkedProcess, Template
+from swarmd.supervision.worker_restarts import Limits
 from swarmd.system import starvation
 
 MessageHandler = Callable[[Up], None]

@@ -16,7 +16,7 @@ from swarmd.ipc.environment import (
 from swarmd.launcher import IMPORT_ONLY, python_command
 from swarmd.supervision.environment import child_environment
 from swarmd.supervision.exits import last_error
-from swarmd.supervision.restarts import Limits
+from swarmd.supervision.worker_restarts import Limits
 
 _IMPORT_SECONDS: Final = 10.0
 _FORKED: Final = frozenset({"agent", "manager", "etcd", "names"})

@@ -11,7 +11,7 @@ from swarmd.errors import ExitStatus
 from swarmd.ipc.messages import Down, Failed, Ready, Up
 from swarmd.supervision.child import MessageHandler, Spawn
 from swarmd.supervision.exits import describe_exit
-from swarmd.supervision.restarts import Limits
+from swarmd.supervision.worker_restarts import Limits
 
 log = logs.get_logger(__name__)
 _STALL_SECONDS: Final = 1.0

@@ -14,7 +14,7 @@ from swarmd.ipc.messages import Alive, Down, Ready, Status, Up
 from swarmd.supervision.child import Spawn
 from swarmd.supervision.monitor import ExitInfo, ProcessMonitor
 from swarmd.supervision.phases import TRANSITIONS, Event, Phase, next_phase
-from swarmd.supervision.restarts import Limits, RestartTracker
+from swarmd.supervision.worker_restarts import Limits, RestartTracker
 from swarmd.system.shortages import is_shortage
 
 log = logs.get_logger(__name__)

@@ -15,7 +15,7 @@ from swarmd.launcher import python_command
 from swarmd.node.node import Dependencies
 from swarmd.node.run import run_node
 from swarmd.supervision.command import Command
-from swarmd.supervision.restarts import Limits
+from swarmd.supervision.worker_restarts import Limits
 
 WORKER = str(Path(__file__).with_name("worker.py"))
 

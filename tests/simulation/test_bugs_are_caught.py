@@ -57,7 +57,7 @@ from workers.manager.orchestrators import (
     update_plan,
     versions,
 )
-from workers.manager.orchestrators.restarts import breaker_rules, governor, restart_policy
+from workers.manager.orchestrators.replica_restarts import breaker_rules, governor, restart_policy
 from workers.manager.placement import (
     affinity,
     data_homes,

@@ -13,7 +13,7 @@ from swarmd.state_dir import StateDir
 from swarmd import api, released
 from swarmd.api import host_tasks, labels, listening
 from swarmd.node.node import Means
-from swarmd.supervision.restarts import Limits, RestartTracker
+from swarmd.supervision.worker_restarts import Limits, RestartTracker
 from tests.support.paths import ROOT
 
 

@@ -43,7 +43,7 @@ from workers.manager.maintenance.server import MaintenanceApi
 from workers.manager.manager_status import ManagerStatus
 from workers.manager.monitoring.job_successes import JobSuccesses
 from workers.manager.node_calls.server import NodeCallRelay
-from workers.manager.orchestrators.restarts.server import GovernorApi
+from workers.manager.orchestrators.replica_restarts.server import GovernorApi
 from workers.manager.programs.server import ProgramsApi
 from workers.manager.proxy.server import ProxyApi
 from workers.manager.scheduler.explain_api import ExplainApi

@@ -14,7 +14,7 @@ from swarmd.api.protos.pages_pb2_grpc import PagesStub
 from swarmd.api.protos.watch_pb2_grpc import WatchStub
 from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.errors import InvalidArgumentError, NotFoundError
-from swarmd.rpc import origin, restarts
+from swarmd.rpc import origin, service_restarts
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.rpc.lists import KINDS, call_with_retry, read_list
 
@@ -52,7 +52,7 @@ class Cluster:
     async def replace_tasks(self, old_tasks: Sequence[api.Task]) -> None:
         """Restart these tasks without updating their service."""
         stub: Any = MaintenanceStub(self.channel)
-        for request in restarts.requests(old_tasks):
+        for request in service_restarts.requests(old_tasks):
             await self.change(stub.ReplaceTasks, request)
 
     async def change(self, method: Any, request: Any) -> Any:

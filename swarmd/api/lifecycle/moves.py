@@ -12,7 +12,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import nodes, tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.lifecycle import restarts
+from swarmd.api.lifecycle import task_restarts
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 
@@ -152,7 +152,7 @@ def _outcome_of_exit(replacements: Iterable[api.Task]) -> Outcome | None:
     for task in replacements:
         if options.of_task(task).min_uptime is None:
             continue
-        if task.status.state == api.TaskState.COMPLETE or restarts.exited_after_start(task):
+        if task.status.state == api.TaskState.COMPLETE or task_restarts.exited_after_start(task):
             return Outcome(State.DONE, "", task)
         is_failure = task.status.state in (api.TaskState.FAILED, api.TaskState.REJECTED)
         if is_failure and not tasks.is_excused(task):

@@ -6,12 +6,12 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, tasks, times
-from swarmd.api.lifecycle import breakers, moves, restarts
+from swarmd.api.lifecycle import breakers, moves, task_restarts
 from swarmd.api.replicas import failures
 from swarmd.api.replicas.slots import Slot
 from swarmd.api.task_labels import TaskLabel
 
-THRESHOLD: Final = restarts.FAILURES_BEFORE_BACKOFF + 1
+THRESHOLD: Final = task_restarts.FAILURES_BEFORE_BACKOFF + 1
 WINDOW_SECONDS: Final = 300.0
 _START_SECONDS: Final = 10.0  # the time allowed for a task to start
 
@@ -101,15 +101,15 @@ def _exited(slot: Slot) -> list[api.Task]:
 
 def _is_short(task: api.Task, monitor: float) -> bool:
     is_brief = tasks.uptime_seconds(task) < 2 * monitor + _START_SECONDS
-    return is_brief and not restarts.exited_after_start(task, monitor)
+    return is_brief and not task_restarts.exited_after_start(task, monitor)
 
 
 def _has_outlasted(slot: Slot, runs: list[float]) -> bool:
     """Return whether the newest task has run much longer than the last `runs`, in seconds."""
     facts, task = slot.facts, slot.newest
-    required = restarts.STABLE_SECONDS
+    required = task_restarts.STABLE_SECONDS
     if runs:  # A slow loop would otherwise seem to end before each of its exits.
-        required = max(restarts.proof_seconds(max(runs)), min(2 * max(runs), WINDOW_SECONDS))
+        required = max(task_restarts.proof_seconds(max(runs)), min(2 * max(runs), WINDOW_SECONDS))
     if not tasks.is_running(task):
         return tasks.is_terminal(task) and tasks.uptime_seconds(task) >= required
     if facts.now is None or task.id in facts.steady:

@@ -8,7 +8,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import nodes, services, tasks, times
 from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import restarts
+from swarmd.api.lifecycle import task_restarts
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.protos.states_pb2 import ServiceRecord
@@ -106,7 +106,9 @@ def _is_active(task: api.Task, facts: Facts) -> bool:
 
 def may_restart(task: api.Task) -> bool:
     is_undecided = tasks.is_wanted_job(task) and times.seconds(task.spec.restart.window)
-    return restarts.should_restart(task, 0 if is_undecided else restarts.attempts_used(task))
+    return task_restarts.should_restart(
+        task, 0 if is_undecided else task_restarts.attempts_used(task)
+    )
 
 
 def _stays_ended(slot: Slot) -> bool:
@@ -123,5 +125,5 @@ def _stays_ended(slot: Slot) -> bool:
     return (
         tasks.has_outcome(task)
         or services.is_job(facts.service)
-        or not restarts.should_restart(task, 0)
+        or not task_restarts.should_restart(task, 0)
     )

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from swarmd import api
 from swarmd.api import conditions, defaults, services, tasks, times
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.lifecycle import moves, restarts
+from swarmd.api.lifecycle import moves, task_restarts
 from swarmd.api.replicas import failures, loops
 from swarmd.api.replicas.slots import Slot, may_restart
 from swarmd.api.task_labels import StartReason, TaskLabel
@@ -134,7 +134,7 @@ class Replica:
             return False
         monitor = defaults.monitor(self.slot.facts.service.spec.update)
         is_same = earlier[-1].spec_version == last.spec_version
-        return is_same and restarts.exited_after_start(earlier[-1], monitor)
+        return is_same and task_restarts.exited_after_start(earlier[-1], monitor)
 
 
 def _error(replica: Replica) -> str:

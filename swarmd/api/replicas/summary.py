@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from swarmd.api import defaults, labels, nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition, UpdateCondition
 from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import breakers, restarts, stopping
+from swarmd.api.lifecycle import breakers, stopping, task_restarts
 from swarmd.api.releases import canaries, revisions
 from swarmd.api.replicas import failures, releases, slots
 from swarmd.api.replicas._proof import seconds_to_proof
@@ -183,13 +183,13 @@ def _seconds_paused(summary: Summary) -> float:
         return math.inf
     config = service.spec.rollback if services.rollback_ended(service) else service.spec.update
     seconds = seconds_to_proof(
-        summary.replicas, max(defaults.monitor(config), restarts.PROOF_SECONDS)
+        summary.replicas, max(defaults.monitor(config), task_restarts.PROOF_SECONDS)
     )
     waits = [math.inf if seconds is None else seconds]
     # A later crash or reboot does not bring the pause back.
     if facts.now and facts.record and facts.record.working_digest == revisions.digest(service.spec):
         age = facts.now - times.seconds(service.update_status.started_at)
-        waits.append(max(0.0, restarts.STABLE_SECONDS - age))
+        waits.append(max(0.0, task_restarts.STABLE_SECONDS - age))
     return min(waits)
 
 

@@ -23,7 +23,7 @@ from supervisor.xmlrpc import SupervisorTransport
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.lifecycle import restarts, stopping
+from swarmd.api.lifecycle import stopping, task_restarts
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.settings import options as service_options
 from swarmd.ctl.client.connection import Control
@@ -157,7 +157,9 @@ async def _report_early_exits(control: Control, names: Iterable[str]) -> int:
     """Fail for an exit with 0 within `startsecs`, which a deployment accepts but which is FATAL."""
     service_ids = [item.id for item in (await list_named(control, "service", names)).values()]
     for task in await list_tasks(control, service_ids=service_ids):
-        if task.status.state == api.TaskState.COMPLETE and not restarts.exited_after_start(task):
+        if task.status.state == api.TaskState.COMPLETE and not task_restarts.exited_after_start(
+            task
+        ):
             _say(f"{task.service_annotations.name} exited with 0 before its startsecs had passed")
             return 1
     return 0

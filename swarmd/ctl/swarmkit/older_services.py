@@ -19,7 +19,7 @@ from swarmd.ctl.rollout import moves
 from swarmd.ctl.swarmkit.converge import converge
 from swarmd.ctl.swarmkit.stopped_tasks import wait_for_tasks_to_stop
 from swarmd.errors import ExitStatus, FailedPreconditionError
-from swarmd.rpc import restarts
+from swarmd.rpc import service_restarts
 from swarmd.rpc.lists import get_status_name
 
 
@@ -193,7 +193,7 @@ async def restart_all(
 
 async def _restart(control: Control, service: api.Service, *, all_at_once: bool) -> list[api.Task]:
     """Restart a service. If its latest release is held back, replace and return its tasks."""
-    current = await restarts.tasks_to_replace(functools.partial(list_all, control), service)
+    current = await service_restarts.tasks_to_replace(functools.partial(list_all, control), service)
     if current is None:
         await _force_update(control, service, all_at_once=all_at_once)
         return []
@@ -204,7 +204,7 @@ async def _restart(control: Control, service: api.Service, *, all_at_once: bool)
 
 
 async def _replace(control: Control, old_tasks: Sequence[api.Task]) -> None:
-    for request in restarts.requests(old_tasks):
+    for request in service_restarts.requests(old_tasks):
         await maintenance.call(control, "ReplaceTasks", request)
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import conditions, tasks
-from swarmd.api.lifecycle import restarts
+from swarmd.api.lifecycle import task_restarts
 from tests.support import builders
 
 State = api.TaskState
@@ -31,8 +31,8 @@ def exited(state=State.FAILED, image="host", **restart):
 )
 def test_task_is_stable_after(fields, last_delay, seconds):
     task = exited(**fields)
-    assert 4 == restarts.count_failures(task, 3, seconds - 0.1, last_delay)
-    assert 0 == restarts.count_failures(task, 3, seconds, last_delay)
+    assert 4 == task_restarts.count_failures(task, 3, seconds - 0.1, last_delay)
+    assert 0 == task_restarts.count_failures(task, 3, seconds, last_delay)
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def test_task_is_stable_after(fields, last_delay, seconds):
     ],
 )
 def test_delay_without_backoff(fields, failures, uptime, expected):
-    assert expected == restarts.delay(exited(**fields), failures, uptime, Random(0))
+    assert expected == task_restarts.delay(exited(**fields), failures, uptime, Random(0))
 
 
 @pytest.mark.parametrize(
@@ -61,14 +61,14 @@ def test_delay_without_backoff(fields, failures, uptime, expected):
 def test_backoff_doubles_from_the_third_failure(fields, limits):
     longest = SimpleNamespace(uniform=max, random=lambda: 1.0)
     assert limits == [
-        restarts.delay(exited(**fields), failures, 0, longest) for failures in range(3, 9)
+        task_restarts.delay(exited(**fields), failures, 0, longest) for failures in range(3, 9)
     ]
 
 
 def test_task_that_its_node_stopped_restarts_at_once():
     task = exited(delay={"seconds": 7})
     tasks.mark_stopped_by_shutdown(task.status, task.id)
-    assert 0 == restarts.delay(task, 5, 0, Random(0))
+    assert 0 == task_restarts.delay(task, 5, 0, Random(0))
 
 
 def test_count_of_local_restarts_is_shown_only_if_there_are_any():
@@ -88,23 +88,25 @@ def with_min_uptime(task, text):
 @pytest.mark.parametrize("image", ["host", "nginx"])
 def test_failure_after_min_uptime_is_not_a_crash_loop(image, min_uptime, seconds):
     task = with_min_uptime(exited(image=image), min_uptime)
-    assert 4 == restarts.count_failures(task, 3, seconds - 0.1)
-    assert 0 == restarts.count_failures(task, 3, seconds)
+    assert 4 == task_restarts.count_failures(task, 3, seconds - 0.1)
+    assert 0 == task_restarts.count_failures(task, 3, seconds)
 
 
 def test_rejection_backs_off_despite_min_uptime():
-    assert 4 == restarts.count_failures(with_min_uptime(exited(State.REJECTED), "0s"), 3, 0)
+    assert 4 == task_restarts.count_failures(with_min_uptime(exited(State.REJECTED), "0s"), 3, 0)
 
 
 @pytest.mark.parametrize("state", [State.COMPLETE, State.FAILED])
 def test_worker_with_min_uptime_restarts_at_most_once_a_second(state):
     task = with_min_uptime(exited(state), "0s")
-    assert 0.75 == restarts.delay(task, 0, 0.25, Random(0))
+    assert 0.75 == task_restarts.delay(task, 0, 0.25, Random(0))
 
 
 @pytest.mark.parametrize(("last_state", "uptime"), [(State.RUNNING, 3), (State.PREPARING, 0)])
 def test_min_uptime_excludes_the_time_before_the_start(last_state, uptime):
     task = with_min_uptime(exited(last_state), "1s")
     task.meta.created_at.seconds, task.status.timestamp.seconds = 10, 100
-    restarts.record_uptime(task, api.TaskStatus(state=State.FAILED, timestamp={"seconds": 103}))
+    task_restarts.record_uptime(
+        task, api.TaskStatus(state=State.FAILED, timestamp={"seconds": 103})
+    )
     assert uptime == tasks.uptime_seconds(task)

@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.lifecycle import restarts
+from swarmd.api.lifecycle import task_restarts
 from tests.unit.manager.control_plane import (
     ControlPlane,
     State,
@@ -171,7 +171,7 @@ async def test_nodes_without_the_directory_are_skipped_at_once(plane, build):
     plane.missing = {(name, "/srv/v1") for name in "abcdefg"}
     svc = await plane.deploy(build())
     assert plane.nodes_of(svc) == ["h"]
-    assert restarts.attempts_used(plane.running(svc)[0]) == 0
+    assert task_restarts.attempts_used(plane.running(svc)[0]) == 0
 
 
 async def test_directory_missing_everywhere_backs_off(plane):

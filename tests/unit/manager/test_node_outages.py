@@ -5,7 +5,7 @@ import pytest
 from swarmd import api
 from swarmd.api import conditions, nodes, services
 from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import restarts, shutdown
+from swarmd.api.lifecycle import shutdown, task_restarts
 from swarmd.api.settings import options
 from tests.unit.manager.control_plane import (
     Condition,
@@ -36,7 +36,7 @@ async def test_service_resumes_without_using_an_attempt(plane, condition, replic
         assert (plane.get(old).status.state, plane.get(old).status.err) == (State.SHUTDOWN, "")
         await plane.wait(20)
         await plane.connect("a")
-        assert [restarts.attempts_used(task) for task in plane.running(db)] == [0]
+        assert [task_restarts.attempts_used(task) for task in plane.running(db)] == [0]
 
 
 @pytest.mark.parametrize("mode", ["replicated_job", "global_job"])

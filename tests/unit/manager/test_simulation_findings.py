@@ -9,7 +9,7 @@ from tests.fakes.clock import FakeClock
 from tests.support import builders, store_helpers
 from tests.unit.manager.control_plane import ControlPlane, next_release, service
 from workers.manager.orchestrators import dependency_labels, new_task
-from workers.manager.orchestrators.restarts import replacements
+from workers.manager.orchestrators.replica_restarts import replacements
 
 
 async def test_start_first_update_gives_an_unplaced_pinned_replica_one_task():

@@ -8,8 +8,8 @@ import pytest
 from swarmd.config import NodeConfig
 from swarmd.ipc.messages import NodeChanged, Ready
 from swarmd.node.node import Dependencies, Node
-from swarmd.supervision.restarts import Limits
 from swarmd.supervision.template import Template
+from swarmd.supervision.worker_restarts import Limits
 from tests.fakes.child import FakeSpawn
 from tests.fakes.clock import FakeClock
 

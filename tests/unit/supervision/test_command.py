@@ -4,7 +4,7 @@ import sys
 
 from swarmd.launcher import python_command
 from swarmd.supervision.command import Command, import_error, worker_command, worker_environment
-from swarmd.supervision.restarts import Limits
+from swarmd.supervision.worker_restarts import Limits
 
 
 def test_command_uses_the_current_interpreter():

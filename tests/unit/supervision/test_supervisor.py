@@ -15,13 +15,13 @@ from swarmd.ipc.messages import (
     Status,
 )
 from swarmd.supervision.phases import Phase
-from swarmd.supervision.restarts import Limits
 from swarmd.supervision.supervisor import (
     Observers,
     Supervisor,
     WorkerFatalError,
     WorkerRefusedError,
 )
+from swarmd.supervision.worker_restarts import Limits
 from tests.fakes.child import FakeSpawn
 from tests.fakes.clock import FakeClock
 

@@ -23,7 +23,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions, defaults, tasks, times
-from swarmd.api.lifecycle import node_loss, restarts
+from swarmd.api.lifecycle import node_loss, task_restarts
 from swarmd.api.lifecycle.dependencies import Condition, describe_unmet
 from swarmd.api.replicas import failures as task_failures
 from swarmd.api.settings import options
@@ -139,7 +139,7 @@ class LocalRestarts:
         history = self._histories.setdefault(task.id, _History())
         if task_failures.has_failed(task):
             history.last_failure = task_failures.last(task)
-        if not restarts.should_restart(task, _attempts(task, history)):
+        if not task_restarts.should_restart(task, _attempts(task, history)):
             return
         is_interruption = tasks.was_interrupted(task)
         if is_interruption and not manager.state.started_locally:
@@ -217,8 +217,8 @@ class LocalRestarts:
         previous = history.failures
         if previous is None:  # continue the manager's backoff
             previous = TaskLabel.RESTART_FAILURES.read(task)
-        failures = restarts.count_failures(task, previous, uptime, history.last_delay)
-        delay = restarts.delay(task, failures, uptime, self._rng)
+        failures = task_restarts.count_failures(task, previous, uptime, history.last_delay)
+        delay = task_restarts.delay(task, failures, uptime, self._rng)
         if uptime < _POLL_SECONDS:
             delay = max(delay, _POLL_SECONDS)  # no round trip to a manager slows this loop down
         history.failures, history.last_delay = failures, delay
@@ -365,7 +365,7 @@ def _predecessor(task: api.Task, managers: Iterable[TaskManager]) -> TaskManager
 
 def _attempts(task: api.Task, history: _History) -> int:
     """Return the number of restarts that count against max_attempts."""
-    used = restarts.attempts_used(task)
+    used = task_restarts.attempts_used(task)
     window = times.seconds(task.spec.restart.window)
     if not window:
         return used

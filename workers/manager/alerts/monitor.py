@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from swarmd import api, ids
 from swarmd.api import nodes, times
-from swarmd.api.lifecycle import restarts
+from swarmd.api.lifecycle import task_restarts
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.node_loss_pb2 import Pause
@@ -245,7 +245,7 @@ class AlertMonitor:
         service_id = summary.service.id
         seconds = self._timers[service_id].update(summary, monotonic)
         is_active = bool(self._active_event(service_id))
-        stable = min(restarts.STABLE_SECONDS, cluster_settings.read(tx).alert_interval)
+        stable = min(task_restarts.STABLE_SECONDS, cluster_settings.read(tx).alert_interval)
         found = outages.observe_state(
             summary, is_down=seconds <= 0 and not is_active, stable_at=now - stable
         )

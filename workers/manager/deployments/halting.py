@@ -24,7 +24,7 @@ from workers.manager.control import restore, service_writes
 from workers.manager.deployments import changes
 from workers.manager.history import migrations, service_history
 from workers.manager.orchestrators import new_task, versions
-from workers.manager.orchestrators.restarts import replacements
+from workers.manager.orchestrators.replica_restarts import replacements
 from workers.manager.placement import outages, unfinished_updates
 from workers.manager.placement.dirty import is_dirty
 from workers.manager.slots import Slot

@@ -9,7 +9,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import conditions, tasks, times
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.lifecycle import node_loss, restarts
+from swarmd.api.lifecycle import node_loss, task_restarts
 from swarmd.api.task_labels import TaskLabel
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
@@ -202,7 +202,7 @@ def apply_status(task: api.Task, status: api.TaskStatus, manager_id: str, now: f
     is_before_boot = TaskCondition.BEFORE_BOOT.holds(after) and tasks.is_terminal(task)
     if not (is_before_boot or (is_same_stop and before.HasField("applied_at"))):
         after.applied_at.CopyFrom(times.timestamp(now))
-    restarts.record_uptime(task, after)
+    task_restarts.record_uptime(task, after)
     task.status.CopyFrom(after)
     return True
 

@@ -31,8 +31,8 @@ from workers.manager.orchestrators import actions, replicated
 from workers.manager.orchestrators.decision import Action
 from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.moves import begin
-from workers.manager.orchestrators.restarts import replacements
-from workers.manager.orchestrators.restarts.replacements import shut_down
+from workers.manager.orchestrators.replica_restarts import replacements
+from workers.manager.orchestrators.replica_restarts.replacements import shut_down
 from workers.manager.placement import affinity, data_records, local_data
 from workers.manager.scheduler.scheduler import Scheduler
 

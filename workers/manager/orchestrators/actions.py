@@ -11,7 +11,7 @@ from swarmd.store import ReadTx, WriteTx
 from workers.manager import slots
 from workers.manager.orchestrators import drain_order, moves
 from workers.manager.orchestrators.decision import Action, Situation, decide
-from workers.manager.orchestrators.restarts import replacements
+from workers.manager.orchestrators.replica_restarts import replacements
 from workers.manager.placement import affinity
 
 

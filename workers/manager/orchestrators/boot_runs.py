@@ -17,7 +17,7 @@ from swarmd.api.task_labels import TaskLabel
 from swarmd.store import AnyChange, ReadTx, Select, Updated, WriteTx, by
 from workers.manager.orchestrators import event_filters, exited_slots, last_runs
 from workers.manager.orchestrators.loop import Change, Loop
-from workers.manager.orchestrators.restarts import replacements
+from workers.manager.orchestrators.replica_restarts import replacements
 
 
 class BootRuns(Loop):

@@ -17,7 +17,7 @@ from swarmd.api.lifecycle import moves
 from swarmd.api.releases import canaries
 from swarmd.api.task_labels import TaskLabel
 from workers.manager.orchestrators import job_plan, new_task, update_plan, versions
-from workers.manager.orchestrators.restarts import restart_policy
+from workers.manager.orchestrators.replica_restarts import restart_policy
 from workers.manager.placement import causes, fit
 from workers.manager.placement.causes import Cause
 from workers.manager.placement.dirty import is_dirty

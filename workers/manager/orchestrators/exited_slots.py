@@ -8,7 +8,7 @@ from swarmd.api.task_labels import TaskLabel
 from swarmd.store import WriteTx, get_cluster
 from workers.manager import slots
 from workers.manager.orchestrators import last_runs, new_task
-from workers.manager.orchestrators.restarts import replacements
+from workers.manager.orchestrators.replica_restarts import replacements
 
 
 def stop(tx: WriteTx, slot: slots.Slot) -> bool:

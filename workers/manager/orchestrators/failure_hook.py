@@ -14,7 +14,7 @@ from swarmd.api.settings.options import OPTIONS
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import WriteTx, by, get_cluster
 from workers.manager.orchestrators import new_task
-from workers.manager.orchestrators.restarts.replacements import shut_down
+from workers.manager.orchestrators.replica_restarts.replacements import shut_down
 
 
 def start(tx: WriteTx, service: api.Service, command: str, now: float, rng: Random) -> None:

@@ -34,7 +34,7 @@ from workers.manager.orchestrators import (
     versions,
 )
 from workers.manager.orchestrators.loop import Change, Loop
-from workers.manager.orchestrators.restarts import replacements, restart_policy
+from workers.manager.orchestrators.replica_restarts import replacements, restart_policy
 from workers.manager.placement import fit, hosts
 from workers.manager.placement.dirty import is_dirty
 from workers.manager.placement.unfinished_updates import has_same_tasks

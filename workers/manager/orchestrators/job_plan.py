@@ -17,7 +17,7 @@ from swarmd.api.scheduling import pairs
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTable, ReadTx
 from workers.manager import slots
-from workers.manager.orchestrators.restarts import restart_policy
+from workers.manager.orchestrators.replica_restarts import restart_policy
 from workers.manager.placement import fit, hosts
 from workers.manager.slots import Slot
 

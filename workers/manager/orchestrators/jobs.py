@@ -27,7 +27,7 @@ from workers.manager.orchestrators.batch_loop import BatchLoop
 from workers.manager.orchestrators.job_plan import JobPlan
 from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.removals import remove
-from workers.manager.orchestrators.restarts import replacements
+from workers.manager.orchestrators.replica_restarts import replacements
 from workers.manager.placement import affinity, exclusive
 
 

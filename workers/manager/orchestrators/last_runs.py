@@ -7,7 +7,7 @@ from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, by
 from workers.manager import slots
-from workers.manager.orchestrators.restarts import restart_policy
+from workers.manager.orchestrators.replica_restarts import restart_policy
 from workers.manager.placement import fit
 
 

@@ -16,7 +16,7 @@ from swarmd.store import AnyChange, Select, Store, by
 from workers.manager.orchestrators import actions, drain_order, event_filters, move_plan, moves
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.move_plan import Step
-from workers.manager.orchestrators.restarts import replacements
+from workers.manager.orchestrators.replica_restarts import replacements
 
 _POLL_SECONDS: Final = 1.0  # for delays and timeouts, only while a service has moves
 _SETTLE_SECONDS: Final = 2.0  # lets the scheduler react to a changed node

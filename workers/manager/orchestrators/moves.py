@@ -17,8 +17,8 @@ from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import ReadTx, WriteTx
 from workers.manager import slots
 from workers.manager.orchestrators import new_task, update_plan
-from workers.manager.orchestrators.restarts import replacements, restart_policy
-from workers.manager.orchestrators.restarts.replacements import shut_down
+from workers.manager.orchestrators.replica_restarts import replacements, restart_policy
+from workers.manager.orchestrators.replica_restarts.replacements import shut_down
 from workers.manager.orchestrators.versions import Purpose
 from workers.manager.placement import affinity
 

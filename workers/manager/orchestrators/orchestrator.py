@@ -18,10 +18,10 @@ from workers.manager.orchestrators.pins import Pins
 from workers.manager.orchestrators.recorder import Recorder
 from workers.manager.orchestrators.regrouping import Regrouping
 from workers.manager.orchestrators.removals import Removals
+from workers.manager.orchestrators.replica_restarts.governor import RestartGovernor
+from workers.manager.orchestrators.replica_restarts.memory import MemoryRestarts
+from workers.manager.orchestrators.replica_restarts.replacements import DelayedStarts
 from workers.manager.orchestrators.replicated import Replicated
-from workers.manager.orchestrators.restarts.governor import RestartGovernor
-from workers.manager.orchestrators.restarts.memory import MemoryRestarts
-from workers.manager.orchestrators.restarts.replacements import DelayedStarts
 from workers.manager.orchestrators.schedules import Schedules
 from workers.manager.orchestrators.transfers import Transfers
 from workers.manager.orchestrators.updater import Updater

@@ -27,7 +27,7 @@ from workers.manager.orchestrators import actions, event_filters, new_task, reco
 from workers.manager.orchestrators.batch_loop import BatchLoop
 from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.removals import remove
-from workers.manager.orchestrators.restarts import restart_policy
+from workers.manager.orchestrators.replica_restarts import restart_policy
 from workers.manager.orchestrators.updater import Updater
 from workers.manager.placement import affinity
 from workers.manager.slots import Slot

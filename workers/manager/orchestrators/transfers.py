@@ -20,7 +20,7 @@ from swarmd.store import AnyChange, Deleted, ReadTx, Select, Updated, WriteTx, b
 from workers.manager import slots
 from workers.manager.orchestrators import manual_starts, new_task
 from workers.manager.orchestrators.loop import Change, Loop
-from workers.manager.orchestrators.restarts import replacements
+from workers.manager.orchestrators.replica_restarts import replacements
 from workers.manager.orchestrators.versions import Purpose
 from workers.manager.placement import hosts
 from workers.manager.placement.dirty import is_dirty

@@ -23,13 +23,13 @@ from typing import Final
 from swarmd import api
 from swarmd.api import conditions, defaults, nodes, services, tasks, times
 from swarmd.api.conditions import UpdateCondition
-from swarmd.api.lifecycle import moves, reloads, restarts
+from swarmd.api.lifecycle import moves, reloads, task_restarts
 from swarmd.api.replicas import failures, overlap, traits
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.api.tasks import Impairment
 from workers.manager.orchestrators.new_task import belongs_to_update
-from workers.manager.orchestrators.restarts import restart_policy
+from workers.manager.orchestrators.replica_restarts import restart_policy
 from workers.manager.placement.dirty import is_dirty
 from workers.manager.slots import Key, Slot
 
@@ -315,7 +315,7 @@ class Rollout:
         """
         if task.status.state == api.TaskState.COMPLETE:
             is_repeated = task.spec.restart.max_attempts and key in self.completed_slots
-            is_expected = is_repeated or restarts.exited_after_start(task)
+            is_expected = is_repeated or task_restarts.exited_after_start(task)
             return not is_expected and restart_policy.should_restart(task, slot)
         return task.status.state in _FAILURES and not tasks.is_excused(task)
 
@@ -327,7 +327,9 @@ class Rollout:
             # The task ran under a previous leader, so its uptime is an estimate.
             return tasks.uptime_seconds(task) <= self._failure_window
         running = self.last_running[task.id]
-        if running is None or restarts.attempts_used(task) > restarts.attempts_used(running):
+        if running is None or task_restarts.attempts_used(task) > task_restarts.attempts_used(
+            running
+        ):
             return True  # it never ran, or has failed again after its agent restarted it
         return _seconds_between(running, task) <= self._failure_window
 

@@ -27,7 +27,7 @@ from workers.manager.guard import SkippedError
 from workers.manager.history import record_update
 from workers.manager.orchestrators import new_task, reloads, start_order, update_plan, versions
 from workers.manager.orchestrators.loop import Change, TimedLoop
-from workers.manager.orchestrators.restarts.replacements import build_replacement, shut_down
+from workers.manager.orchestrators.replica_restarts.replacements import build_replacement, shut_down
 from workers.manager.orchestrators.update_plan import Rollout, Step, UpdateState, Verdict
 from workers.manager.orchestrators.versions import Purpose
 from workers.manager.placement import affinity, hosts, outages, unfinished_updates

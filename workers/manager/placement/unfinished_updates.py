@@ -9,7 +9,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, services, tasks
-from swarmd.api.lifecycle import restarts, stopping
+from swarmd.api.lifecycle import stopping, task_restarts
 from swarmd.api.replicas._proof import has_worked
 from swarmd.api.replicas.summary import Summary
 from swarmd.api.settings import options
@@ -83,7 +83,7 @@ def outdated(tx: ReadTx, service: api.Service) -> list[api.Task]:
 
 def stable_seconds(service: api.Service) -> float:
     """Return how long the release of a paused update has to work to no longer count as failed."""
-    return max(defaults.monitor(service.spec.update), restarts.STABLE_SECONDS)
+    return max(defaults.monitor(service.spec.update), task_restarts.STABLE_SECONDS)
 
 
 def is_stable(tx: ReadTx, service: api.Service, now: float) -> bool:

@@ -10,7 +10,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.lifecycle import restarts
+from swarmd.api.lifecycle import task_restarts
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, by
 from workers.manager import slots
@@ -132,10 +132,10 @@ def _gets_successor(tx: ReadTx, service: api.Service, task: api.Task, slot: slot
     if not services.is_global(service) or (node := tx.nodes.get(task.node_id)) is None:
         return False
     last = slots.newest(slot)
-    attempts = restarts.attempts_used(last) if tasks.has_outcome(last) else 0
+    attempts = task_restarts.attempts_used(last) if tasks.has_outcome(last) else 0
     return (
         last.desired_state != api.TaskState.REMOVE
         and fit.satisfies(service.spec.task, node)
         and hosts.serves(tx, service, node)
-        and restarts.should_restart(last, attempts)
+        and task_restarts.should_restart(last, attempts)
     )

@@ -9,7 +9,7 @@ from swarmd import api, ids
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.api.protos.deployments_pb2_grpc import DeploymentsStub
-from swarmd.rpc import restarts
+from swarmd.rpc import service_restarts
 from swarmd.rpc.lists import if_supported
 from swarmd.rpc.updates import update_object
 from workers.web.cluster import Cluster
@@ -53,7 +53,7 @@ async def _restart(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> No
         spec.task.force_update += 1
 
     service = await cluster.find("service", object_id)
-    current = await restarts.tasks_to_replace(cluster.list, service)
+    current = await service_restarts.tasks_to_replace(cluster.list, service)
     if current is None:
         await _update(cluster, object_id, change)
     elif not current:

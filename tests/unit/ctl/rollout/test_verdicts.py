@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from swarmd import api
 from swarmd.api import labels, services
 from swarmd.api.releases.verdicts import Verdict, evaluate
-from workers.manager.orchestrators.restarts import restart_policy
+from workers.manager.orchestrators.replica_restarts import restart_policy
 
 State = api.TaskState
 Condition = api.RestartPolicy.RestartCondition

@@ -6,7 +6,7 @@ from swarmd.api import labels, services
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment, RejectDeploymentRequest
 from swarmd.errors import InvalidArgumentError
-from swarmd.rpc import restarts
+from swarmd.rpc import service_restarts
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import AFTER_MIGRATION, member, migration, release
 from tests.unit.manager.history.releases import client, version_of
@@ -116,7 +116,7 @@ async def test_restart_leaves_out_the_replica_that_crashes_with_the_failed_relea
     plane.broken.clear()
     await plane.wait(20)
     assert [1, 2] == sorted(plane.versions())
-    (task,) = await restarts.tasks_to_replace(list_tasks, plane.service())
+    (task,) = await service_restarts.tasks_to_replace(list_tasks, plane.service())
     assert 1 == version_of(task.spec)
 
 

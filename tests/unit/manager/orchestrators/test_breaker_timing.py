@@ -10,8 +10,8 @@ from swarmd.errors import InvalidArgumentError, NotFoundError
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import config, policy, service, version
-from workers.manager.orchestrators.restarts.breaker_rules import min_failing_slots
-from workers.manager.orchestrators.restarts.server import GovernorApi
+from workers.manager.orchestrators.replica_restarts.breaker_rules import min_failing_slots
+from workers.manager.orchestrators.replica_restarts.server import GovernorApi
 
 CLOSED, OPEN, PROBING = Breaker.State.CLOSED, Breaker.State.OPEN, Breaker.State.PROBING
 

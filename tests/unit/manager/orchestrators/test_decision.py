@@ -14,7 +14,7 @@ from tests.support import builders
 from tests.support.paths import ROOT
 from workers.manager.orchestrators import new_task
 from workers.manager.orchestrators.decision import RULES, Action, Situation, decide
-from workers.manager.orchestrators.restarts import restart_policy
+from workers.manager.orchestrators.replica_restarts import restart_policy
 from workers.manager.placement.causes import Cause
 
 State = api.TaskState

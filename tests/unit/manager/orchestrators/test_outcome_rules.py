@@ -6,11 +6,11 @@ import pytest
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.lifecycle import restarts
+from swarmd.api.lifecycle import task_restarts
 from swarmd.api.task_labels import TaskLabel
 from tests.support import builders
 from workers.manager.orchestrators import job_plan
-from workers.manager.orchestrators.restarts import restart_policy
+from workers.manager.orchestrators.replica_restarts import restart_policy
 
 State = api.TaskState
 
@@ -27,7 +27,7 @@ def job_with_task(mode, state, desired, labels=None):
 def test_only_an_exit_can_prove_a_start(state):
     task = builders.task(builders.service(labels={"swarmd.min-uptime": "0s"}), state=state)
     TaskLabel.UPTIME.write(task, 60.0)
-    assert (state in (State.COMPLETE, State.FAILED)) == restarts.exited_after_start(task)
+    assert (state in (State.COMPLETE, State.FAILED)) == task_restarts.exited_after_start(task)
 
 
 @pytest.mark.parametrize(("runs_at_boot", "attempts"), [("true", 0), ("false", 2)])

@@ -11,8 +11,8 @@ from swarmd.api import tasks, times
 from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.governor_pb2 import Breaker
 from tests.support import builders
-from workers.manager.orchestrators.restarts import breaker_rules
-from workers.manager.orchestrators.restarts.breaker_rules import (
+from workers.manager.orchestrators.replica_restarts import breaker_rules
+from workers.manager.orchestrators.replica_restarts.breaker_rules import (
     FAILURE_THRESHOLD,
     Event,
     Failure,

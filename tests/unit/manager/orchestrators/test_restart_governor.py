@@ -11,9 +11,9 @@ from swarmd.api.protos.governor_pb2 import ListBreakersRequest, ResumeServiceReq
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State, keep_running
 from workers.manager.orchestrators.manual_starts import RESUMED
-from workers.manager.orchestrators.restarts import governor, replacements
-from workers.manager.orchestrators.restarts.breaker_rules import State as BreakerState
-from workers.manager.orchestrators.restarts.server import GovernorApi
+from workers.manager.orchestrators.replica_restarts import governor, replacements
+from workers.manager.orchestrators.replica_restarts.breaker_rules import State as BreakerState
+from workers.manager.orchestrators.replica_restarts.server import GovernorApi
 
 NODES = 3
 MAX_DELAY = "swarmd.restart-max-delay"

@@ -8,11 +8,11 @@ from hypothesis import strategies as st
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.lifecycle import restarts
+from swarmd.api.lifecycle import task_restarts
 from swarmd.api.task_labels import TaskLabel
 from tests.support import builders
-from workers.manager.orchestrators.restarts import restart_policy
-from workers.manager.orchestrators.restarts.restart_policy import Restart
+from workers.manager.orchestrators.replica_restarts import restart_policy
+from workers.manager.orchestrators.replica_restarts.restart_policy import Restart
 
 Condition = api.RestartPolicy.RestartCondition
 State = api.TaskState
@@ -167,8 +167,8 @@ def test_delay_stays_between_configured_value_and_maximum(delay, failures, seed)
     task = exited_task(web, restart=Restart(failures + 1, failures, delay))
     restart = restart_policy.next_restart(task, web, None, Random(seed))
     assert restart.delay_seconds >= delay - 1e-6
-    assert restart.delay_seconds <= max(delay, restarts.MAX_BACKOFF_SECONDS) + 1e-6
-    if restart.failures <= restarts.FAILURES_BEFORE_BACKOFF:
+    assert restart.delay_seconds <= max(delay, task_restarts.MAX_BACKOFF_SECONDS) + 1e-6
+    if restart.failures <= task_restarts.FAILURES_BEFORE_BACKOFF:
         assert abs(delay - restart.delay_seconds) < 1e-6
 
 
@@ -181,7 +181,7 @@ def test_crash_loop_delay_increases(seed):
         delays.append(restart.delay_seconds)
     assert [5, 5] == delays[:2]
     assert all(later >= earlier for earlier, later in pairwise(delays[:7]))
-    assert delays[-1] >= restarts.MAX_BACKOFF_SECONDS / 2
+    assert delays[-1] >= task_restarts.MAX_BACKOFF_SECONDS / 2
 
 
 def test_empty_slot_has_no_occupants():

@@ -6,7 +6,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import conditions, defaults
-from swarmd.api.lifecycle import restarts
+from swarmd.api.lifecycle import task_restarts
 from tests.support import builders
 
 FAILED, COMPLETE = api.TaskState.FAILED, api.TaskState.COMPLETE
@@ -31,8 +31,8 @@ FAILED, COMPLETE = api.TaskState.FAILED, api.TaskState.COMPLETE
 def test_host_process_delay(policy, state, uptime, previous, bounds):
     task = builders.task(state=state)
     task.spec.restart.MergeFrom(api.RestartPolicy(**policy))
-    failures = restarts.count_failures(task, previous, uptime)
-    assert bounds[0] <= restarts.delay(task, failures, uptime, Random(0)) <= bounds[1]
+    failures = task_restarts.count_failures(task, previous, uptime)
+    assert bounds[0] <= task_restarts.delay(task, failures, uptime, Random(0)) <= bounds[1]
 
 
 @pytest.mark.parametrize(
@@ -43,7 +43,7 @@ def test_backoff_limit(image, label, limit):
     task = builders.task(state=FAILED)
     task.spec.container.image = image
     task.service_annotations.labels["swarmd.restart-max-delay"] = label
-    assert limit / 2 <= restarts.delay(task, 50, 2, Random(0)) <= limit
+    assert limit / 2 <= task_restarts.delay(task, 50, 2, Random(0)) <= limit
 
 
 def test_inserting_defaults_does_not_give_a_host_process_a_delay():

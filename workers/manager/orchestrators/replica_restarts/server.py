@@ -20,7 +20,7 @@ from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError, SwarmError
 from swarmd.store import ReadTx, Store, by
 from workers.manager.orchestrators import manual_starts
-from workers.manager.orchestrators.restarts import replacements
+from workers.manager.orchestrators.replica_restarts import replacements
 
 
 class GovernorApi(GovernorServicer):

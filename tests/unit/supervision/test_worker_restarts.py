@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from swarmd.supervision.restarts import Limits, RestartTracker
+from swarmd.supervision.worker_restarts import Limits, RestartTracker
 
 LIMITS = Limits(
     settled_seconds=10,

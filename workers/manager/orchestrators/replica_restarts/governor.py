@@ -13,7 +13,7 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.api.lifecycle import breakers
-from swarmd.api.lifecycle.restarts import max_delay
+from swarmd.api.lifecycle.task_restarts import max_delay
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
@@ -32,8 +32,8 @@ from swarmd.store import (
 from workers.manager import slots
 from workers.manager.orchestrators import event_filters
 from workers.manager.orchestrators.loop import Change, TimedLoop
-from workers.manager.orchestrators.restarts import breaker_rules, replacements
-from workers.manager.orchestrators.restarts.breaker_rules import State, Streak
+from workers.manager.orchestrators.replica_restarts import breaker_rules, replacements
+from workers.manager.orchestrators.replica_restarts.breaker_rules import State, Streak
 from workers.manager.placement import affinity
 
 log = get_logger(__name__)

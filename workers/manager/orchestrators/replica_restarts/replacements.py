@@ -14,7 +14,7 @@ from swarmd import api, ids
 from swarmd.api import conditions, nodes, services, tasks
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers
-from swarmd.api.lifecycle.restarts import max_delay
+from swarmd.api.lifecycle.task_restarts import max_delay
 from swarmd.api.networking import domains
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.scheduling import pairs
@@ -34,7 +34,7 @@ from swarmd.store import (
 from workers.manager import slots
 from workers.manager.orchestrators import new_task, recovery, start_order, update_plan, versions
 from workers.manager.orchestrators.loop import Change, TimedLoop
-from workers.manager.orchestrators.restarts import restart_policy
+from workers.manager.orchestrators.replica_restarts import restart_policy
 from workers.manager.orchestrators.versions import Purpose
 from workers.manager.placement import affinity, exclusive, hosts
 from workers.manager.placement.dirty import is_dirty

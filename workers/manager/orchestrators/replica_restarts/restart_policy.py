@@ -1,4 +1,4 @@
-"""Application of the rules in `swarmd.api.lifecycle.restarts` to the history of a slot.
+"""Application of the rules in `swarmd.api.lifecycle.task_restarts` to the history of a slot.
 
 Attempts and failures are stored in labels of the replacement, where a new leader can read them.
 """
@@ -9,7 +9,7 @@ from random import Random
 
 from swarmd import api
 from swarmd.api import conditions, nodes, services, tasks, times
-from swarmd.api.lifecycle import node_loss, restarts
+from swarmd.api.lifecycle import node_loss, task_restarts
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from workers.manager import slots
@@ -26,7 +26,7 @@ class Restart:
     @property
     def notice(self) -> str:
         """The text that marks a crash loop in a status message, or ""."""
-        if self.failures <= restarts.FAILURES_BEFORE_BACKOFF:
+        if self.failures <= task_restarts.FAILURES_BEFORE_BACKOFF:
             return ""
         return f"{self.failures} in {self.delay_seconds:.0f} s (crash-looping)"
 
@@ -54,11 +54,11 @@ def should_restart(task: api.Task, slot: Sequence[api.Task]) -> bool:
     if node_loss.is_unresolved_migration(task):
         return False
     if tasks.has_outcome(task):
-        return restarts.should_restart(task, _attempts(task, slot))
+        return task_restarts.should_restart(task, _attempts(task, slot))
     is_gone = task.status.state == api.TaskState.ORPHANED or (
         not tasks.is_assigned(task) and TaskLabel.NODE_LOST.read(task)
     )
-    return (is_gone and not tasks.belongs_to_job(task)) or restarts.should_restart(task, 0)
+    return (is_gone and not tasks.belongs_to_job(task)) or task_restarts.should_restart(task, 0)
 
 
 def _uses_attempt(task: api.Task) -> bool:
@@ -79,11 +79,13 @@ def next_restart(
     """
     same = task.spec_version.index == successor.spec_version.index and not _ended_with_boot(task)
     failures = TaskLabel.RESTART_FAILURES.read(task) if same else 0
-    attempts = restarts.attempts_used(task) if same else 0
+    attempts = task_restarts.attempts_used(task) if same else 0
     uptime = tasks.uptime_seconds(task)
-    failures = restarts.count_failures(task, failures, uptime, TaskLabel.RESTART_DELAY.read(task))
+    failures = task_restarts.count_failures(
+        task, failures, uptime, TaskLabel.RESTART_DELAY.read(task)
+    )
     lost = nodes.is_drained(node) or nodes.is_down(node) or (node is None and task.node_id != "")
-    delay = 0.0 if lost else restarts.delay(task, failures, uptime, rng)
+    delay = 0.0 if lost else task_restarts.delay(task, failures, uptime, rng)
     return Restart(attempts + _uses_attempt(task), failures, delay)
 
 
@@ -119,7 +121,7 @@ def mark_held(task: api.Task, now: float) -> None:
 def _attempts(task: api.Task, slot: Sequence[api.Task]) -> int:
     window = times.seconds(task.spec.restart.window)
     if not window:
-        return restarts.attempts_used(task)
+        return task_restarts.attempts_used(task)
     ended = tasks.since(task)
     history = [other for other in slot if other.spec_version == task.spec_version]
     attempts, excused = 0, False

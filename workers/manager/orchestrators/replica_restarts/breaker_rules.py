@@ -20,7 +20,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, services, tasks
-from swarmd.api.lifecycle import restarts
+from swarmd.api.lifecycle import task_restarts
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
@@ -126,7 +126,7 @@ class Streak:
     @property
     def proof_seconds(self) -> float:
         """The uptime after which a task shows that the service has recovered."""
-        return restarts.proof_seconds(self.longest_seconds)
+        return task_restarts.proof_seconds(self.longest_seconds)
 
 
 def min_failing_slots(slot_count: int) -> int:
@@ -164,7 +164,7 @@ def counts_as_failure(task: api.Task, service: api.Service) -> bool:
 def early_failure(task: api.Task, service: api.Service) -> Failure | None:
     """Return the Failure for a failed task, or None if the task had been stable."""
     uptime = tasks.uptime_seconds(task)
-    if restarts.was_stable(task, uptime, TaskLabel.RESTART_DELAY.read(task)):
+    if task_restarts.was_stable(task, uptime, TaskLabel.RESTART_DELAY.read(task)):
         return None
     signature = failure_signature(task.status)
     return Failure(key(service, task), task.node_id, signature, tasks.since(task), uptime)
@@ -198,6 +198,6 @@ def record_failure(streak: Streak, task: api.Task, service: api.Service) -> None
 
 def hold_seconds(service: api.Service, times_opened: int, rng: Random) -> float:
     """Return the hold period of a breaker that has opened `times_opened` times in a row."""
-    backoff = Backoff(FIRST_HOLD_SECONDS, restarts.max_delay(service), rng)
+    backoff = Backoff(FIRST_HOLD_SECONDS, task_restarts.max_delay(service), rng)
     backoff.failures = times_opened - 1
     return backoff.next()
