@@ -16,8 +16,10 @@ import psutil
 from rich.console import Console
 from rich.table import Table
 
+from bench.supervisord.boot import compare_boot
 from bench.supervisord.cases import CASES, PIPE, Cases, Results
 from bench.supervisord.endpoint import compare_endpoint
+from bench.supervisord.growth import compare_growth
 from bench.supervisord.health import compare_health
 from bench.supervisord.idle import compare_idle
 from bench.supervisord.managers import Manager, running_supervisord, running_swarmd
@@ -49,10 +51,14 @@ route add default dev lan0
 @click.option("--status", is_flag=True, help="Measure only the status of 20 and 200 programs.")
 @click.option("--endpoint", is_flag=True, help="Measure only supervisorctl against swarmd.")
 @click.option("--memory", is_flag=True, help="Measure only the idle memory.")
+@click.option("--growth", is_flag=True, help="Measure only one change among many programs.")
+@click.option("--boot", is_flag=True, help="Measure only the start of the manager itself.")
 @click.option("--priorities", is_flag=True, help="Measure only the cost of `priority`.")
 def main(
     *,
     priorities: bool,
+    growth: bool,
+    boot: bool,
     memory: bool,
     endpoint: bool,
     status: bool,
@@ -67,7 +73,7 @@ def main(
     for package in ("swarmd", "workers"):  # as an installation does
         compileall.compile_dir(ROOT / package, quiet=1)
     if idle:
-        compare_idle(idle)
+        compare_idle(idle, sandbox=sandbox)
         return
     # Raising supervisord's minfds instead would slow down each of its forks.
     _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -75,14 +81,20 @@ def main(
     if priorities:
         compare_priorities()
         return
-    if status or endpoint:
-        (compare_status if status else compare_endpoint)(rounds)
-        return
+    for is_selected, compare in (
+        (status, compare_status),
+        (endpoint, compare_endpoint),
+        (growth, compare_growth),
+        (boot, compare_boot),
+    ):
+        if is_selected:
+            compare(rounds)
+            return
     overlay = _enter_private_network()
     if health or memory:
         if not overlay:
             raise click.UsageError("--health and --memory require root")
-        (partial(compare_health, rounds, scale) if health else compare_memory)()
+        (partial(compare_health, rounds, scale) if health else partial(compare_memory, scale))()
         return
     _compare_cases(rounds, scale, only, sandbox=sandbox, overlay=overlay)
 

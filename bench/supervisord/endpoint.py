@@ -4,24 +4,20 @@ import os
 import statistics
 import time
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
 from typing import Final
 
 import click
-import psutil
 
 from bench.supervisord.managers import (
-    SLEEP,
     Manager,
-    Program,
     running_endpoint,
     running_supervisord,
+    sleepers,
 )
 
 _SIZES: Final = (20, 200)
 _CALLS_PER_ROUND: Final = 5
-_IDLE_SECONDS: Final = 70
-_POLL_SECONDS: Final = 15
+_SETTLE_SECONDS: Final = 3
 
 
 def compare_endpoint(rounds: int) -> None:
@@ -29,7 +25,9 @@ def compare_endpoint(rounds: int) -> None:
     for count in _SIZES:
         with running_endpoint() as own, running_supervisord() as plain:
             _compare((own, plain), count, rounds)
-    click.echo(f"Target for status: 1.25. Load: {os.getloadavg()[0]:.1f}")
+    click.echo(
+        f"Targets: 1.25 for status, 4 for the CPU time of update. Load: {os.getloadavg()[0]:.1f}"
+    )
 
 
 def _compare(managers: Sequence[Manager], count: int, rounds: int) -> None:
@@ -42,22 +40,20 @@ def _compare(managers: Sequence[Manager], count: int, rounds: int) -> None:
     def status() -> list[float]:
         return [_seconds(manager.list_processes) for manager in managers]
 
-    programs = [Program(f"app{number}", f"exec {SLEEP}") for number in range(count)]
     for manager in managers:
-        manager.write(*programs)
-    report("update, s", (_seconds(manager.apply) for manager in managers))
-    restarts = (partial(manager.control, "restart", programs[0]) for manager in managers)
-    report("restart of one, s", map(_seconds, restarts))
-    time.sleep(_IDLE_SECONDS)
-    report("status after idling, s", status())
+        manager.write(*sleepers(count))
+    time.sleep(_SETTLE_SECONDS)
+    elapsed, cpu = zip(*map(_update, managers), strict=True)
+    report("update, s", elapsed)
+    report("update, CPU s", cpu)
+    time.sleep(_SETTLE_SECONDS)
     samples = [status() for _ in range(rounds * _CALLS_PER_ROUND)]
     report("status, s", map(statistics.median, zip(*samples, strict=True)))
-    daemons = [psutil.Process(*manager.pids()) for manager in managers]
-    report("PSS, MiB", (daemon.memory_full_info().pss / 2**20 for daemon in daemons))
-    for _ in range(rounds):
-        time.sleep(_POLL_SECONDS)
-        status()
-    report("PSS after polling, MiB", (daemon.memory_full_info().pss / 2**20 for daemon in daemons))
+
+
+def _update(manager: Manager) -> tuple[float, float]:
+    before = manager.total_cpu_seconds()
+    return _seconds(manager.apply), manager.total_cpu_seconds() - before
 
 
 def _seconds(action: Callable[[], object]) -> float:

@@ -7,20 +7,19 @@ from pathlib import Path
 from typing import Final
 
 import click
-import psutil
 from rich.console import Console
 from rich.table import Table
 
-from bench.supervisord.managers import SLEEP, Program, running_supervisord, running_swarmd
+from bench.supervisord.managers import describe, running_supervisord, running_swarmd, sleepers
 
 _PROGRAMS: Final = 20
 SETTLE_SECONDS: Final = 70  # The fork server exits after a minute.
 
 
-def compare_idle(seconds: int) -> None:
+def compare_idle(seconds: int, *, sandbox: bool) -> None:
     """Run both managers side by side, and print the usage of all their threads."""
-    programs = [Program(f"idle{number}", f"exec {SLEEP}") for number in range(_PROGRAMS)]
-    with running_swarmd() as swarmd, running_supervisord() as plain:
+    programs = sleepers(_PROGRAMS)
+    with running_swarmd(sandbox=sandbox) as swarmd, running_supervisord() as plain:
         for manager in (swarmd, plain):
             manager.write(*programs)
             manager.apply()
@@ -38,10 +37,7 @@ def compare_idle(seconds: int) -> None:
             [sum(column) for column in zip(*(rates[pid] for pid in pids), strict=True)]
             for pids in groups
         ]
-        rows = [
-            (f"  {' '.join(psutil.Process(pid).cmdline()[1:4])[:40]}", rates[pid])
-            for pid in groups[0]
-        ]
+        rows = [(f"  {describe(pid)}", rates[pid]) for pid in groups[0]]
         for name, (wakeups, cpu) in (("swarmd", totals[0]), *rows, ("supervisord", totals[1])):
             table.add_row(name, f"{wakeups:.1f}", f"{cpu:.3%}")
     Console().print(table)

@@ -25,6 +25,17 @@ from swarmd.system.libc import LIBC
 SLEEP: Final = "sleep 100000"
 _STACK: Final = "shop"
 _POLL_SECONDS: Final = 0.02
+_ROLES: Final = {  # by a part of the command line
+    "workers.agent": "agent",
+    "workers.manager": "manager",
+    "workers.template": "fork server",
+    "workers.names": "DNS server",
+    "zygote": "zygote",
+    "endpoint": "endpoint",
+    "supervisord": "supervisord",
+    "swarmd run": "parent",
+    "sandbox": "sandbox",
+}
 _HEADER: Final = """\
 [supervisord]
 nodaemon=true
@@ -121,7 +132,18 @@ class Supervisord(Manager):
         return [int(self.file.with_suffix(".pid").read_text())]
 
     def _ctl(self, *args: str) -> str:
-        return _run("supervisorctl", "-c", str(self.file), *args)
+        return run("supervisorctl", "-c", str(self.file), *args)
+
+
+class Endpoint(Supervisord):
+    """A swarmd node with the deployed file, driven by supervisorctl."""
+
+    def __init__(self, directory: Path, node: Daemon) -> None:
+        super().__init__(directory)
+        self.node = node
+
+    def pids(self) -> list[int]:
+        return _node_pids(self.node)
 
 
 class Swarmd(Manager):
@@ -129,7 +151,7 @@ class Swarmd(Manager):
 
     def __init__(self, directory: Path, node: Daemon, *, sandbox: bool) -> None:
         super().__init__(directory)
-        self._node = node
+        self.node = node
         self._sandbox = sandbox
         self._stack_file = directory / "stack.yml"
 
@@ -157,20 +179,13 @@ class Swarmd(Manager):
         return self._swarmd("status")
 
     def pids(self) -> list[int]:
-        commands = {
-            process.pid: " ".join(process.info["cmdline"] or ())
-            for process in psutil.process_iter(["cmdline"])
-        }
-        home = str(self._node.home)
-        roots = [psutil.Process(pid) for pid, command in commands.items() if home in command]
-        family = {item.pid for root in roots for item in (root, *root.children(recursive=True))}
-        return sorted(pid for pid in family if commands.get(pid) != SLEEP)
+        return _node_pids(self.node)
 
     def ctl(self, *args: str) -> str:
-        return _run("swarmctl", "--socket", str(self._node.socket), *args)
+        return run("swarmctl", "--socket", str(self.node.socket), *args)
 
     def _swarmd(self, verb: str, *args: str) -> str:
-        return _run("swarmd", verb, f"--state-dir={self._node.state_dir.root}", *args)
+        return run("swarmd", verb, f"--state-dir={self.node.state_dir.root}", *args)
 
 
 @contextlib.contextmanager
@@ -200,14 +215,37 @@ def running_swarmd(*, sandbox: bool = False, networks: bool = False) -> Iterator
 
 
 @contextlib.contextmanager
-def running_endpoint() -> Iterator[Manager]:
-    """Yield the endpoint of a deployed file without programs."""
-    with tempfile.TemporaryDirectory() as directory, daemon(SWARMD_NETWORKS="off") as node:
+def running_endpoint(*programs: Program, networks: bool = False) -> Iterator[Endpoint]:
+    """Yield the endpoint of a deployed file with these programs."""
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        daemon(SWARMD_NETWORKS="auto" if networks else "off") as node,
+    ):
         node.start()
-        manager = Supervisord(Path(directory))
-        manager.write()
-        _run("swarmd", "deploy", f"--state-dir={node.state_dir.root}", str(manager.file))
+        manager = Endpoint(Path(directory), node)
+        manager.write(*programs)
+        run("swarmd", "deploy", f"--state-dir={node.state_dir.root}", str(manager.file))
         yield manager
+
+
+def sleepers(count: int) -> list[Program]:
+    return [Program(f"app{number}", f"exec {SLEEP}") for number in range(count)]
+
+
+def _node_pids(node: Daemon) -> list[int]:
+    commands = {
+        process.pid: " ".join(process.info["cmdline"] or ())
+        for process in psutil.process_iter(["cmdline"])
+    }
+    roots = [psutil.Process(pid) for pid, command in commands.items() if str(node.home) in command]
+    family = {item.pid for root in roots for item in (root, *root.children(recursive=True))}
+    return sorted(pid for pid in family if commands.get(pid) != SLEEP)
+
+
+def describe(pid: int) -> str:
+    """Return the role of one of a manager's own processes."""
+    command = " ".join(psutil.Process(pid).cmdline())
+    return next((role for word, role in _ROLES.items() if word in command), command)
 
 
 def cpu_seconds(pids: Iterable[int]) -> float:
@@ -229,7 +267,7 @@ def _script(name: str) -> str:
     return str(Path(sys.executable).with_name(name))
 
 
-def _run(name: str, *args: str) -> str:
+def run(name: str, *args: str) -> str:
     command = [_script(name), *args]
     try:
         return subprocess.check_output(command, stderr=subprocess.PIPE, text=True, timeout=TIMEOUT)

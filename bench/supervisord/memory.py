@@ -1,37 +1,49 @@
 """Compare the idle memory of all of swarmd's processes with supervisord's."""
 
-import shutil
 import time
+from pathlib import Path
 from typing import Final
 
 import click
-import psutil
 
 from bench.supervisord.idle import SETTLE_SECONDS
-from bench.supervisord.managers import SLEEP, Manager, Program, running_supervisord, running_swarmd
-from tests.support.paths import ROOT
+from bench.supervisord.managers import (
+    Manager,
+    describe,
+    running_endpoint,
+    running_supervisord,
+    running_swarmd,
+    sleepers,
+)
 
-_PROGRAMS: Final = 5  # as many as the example has
+_PROGRAMS: Final = 20
 
 
-def compare_memory() -> None:
-    """Run the one-server example, which needs its Debian packages."""
+def compare_memory(scale: int) -> None:
+    """Run one manager at a time, so that they share no pages."""
+    programs = sleepers(_PROGRAMS * scale)
     with running_swarmd(networks=True) as node:
-        shop = shutil.copytree(ROOT / "docs/examples/one-server", node.directory / "shop")
-        (shop / "redis-password").write_text("password")
-        node.ctl("stack", "deploy", "-c", str(shop / "compose.yml"), "shop")
-        time.sleep(SETTLE_SECONDS)
+        node.write(*programs)
+        node.apply()
         _print_sizes("swarmd", node)
+    with running_endpoint(*programs, networks=True) as endpoint:
+        _print_sizes("swarmd with the endpoint", endpoint)
     with running_supervisord() as plain:
-        plain.write(Program("idle", f"exec {SLEEP}", _PROGRAMS))
+        plain.write(*programs)
         plain.apply()
         _print_sizes("supervisord", plain)
 
 
 def _print_sizes(name: str, manager: Manager) -> None:
-    total = 0.0
-    for process in map(psutil.Process, manager.pids()):
-        if process.uids().real == 0:  # The example's programs have other users.
-            total += (size := process.memory_full_info().pss / 2**20)
-            click.echo(f"{size:7.1f} MiB  {' '.join(process.cmdline())[-60:]}")
-    click.echo(f"{total:7.1f} MiB  {name}, PSS")
+    time.sleep(SETTLE_SECONDS)
+    rows = [(describe(pid), *_sizes(pid)) for pid in manager.pids()]
+    rows.append((name, sum(row[1] for row in rows), sum(row[2] for row in rows)))
+    for title, anonymous, of_files in rows:
+        click.echo(f"{anonymous:7.1f} MiB anonymous {of_files:7.1f} MiB of files  {title}")
+
+
+def _sizes(pid: int) -> tuple[float, float]:
+    """Return a process's shares of anonymous and file-backed memory, in MiB."""
+    lines = Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()
+    sizes = {name: int(size) / 1024 for name, size, _ in map(str.split, lines[1:])}
+    return sizes["Pss_Anon:"], sizes["Pss_File:"]

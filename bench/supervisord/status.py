@@ -9,13 +9,12 @@ from typing import Final
 import click
 
 from bench.supervisord.managers import (
-    SLEEP,
     Manager,
-    Program,
     command_cpu_seconds,
     cpu_seconds,
     running_supervisord,
     running_swarmd,
+    sleepers,
 )
 
 _SIZES: Final = (20, 200)
@@ -26,7 +25,7 @@ _SETTLE_SECONDS: Final = 3
 def compare_status(rounds: int) -> None:
     """Run both managers side by side, and alternate their commands."""
     for count in _SIZES:
-        programs = [Program(f"app{number}", f"exec {SLEEP}") for number in range(count)]
+        programs = sleepers(count)
         with running_swarmd() as node, running_supervisord() as plain:
             for manager in (node, plain):
                 manager.write(*programs)
