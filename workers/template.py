@@ -1,4 +1,4 @@
-"""The template process: a fork server that imports the subprocesses' modules once.
+"""The template process: a fork server that imports the subprocesses' common modules once.
 
 Its client is swarmd/supervision/template.py. gRPC cannot be forked once it is in use, so this
 process only imports modules: it has a single thread and makes no gRPC calls. On any error it exits,
@@ -13,7 +13,7 @@ import json
 import os
 import socket
 import sys
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
@@ -21,6 +21,20 @@ from swarmd.ipc.environment import TEMPLATE_FD
 from swarmd.system import proc_stat
 from swarmd.system.libc import kill_on_parent_exit
 
+# Through these, the template imports most of what both the agent and the manager use. A module that
+# only one of them uses would also take memory in the other.
+COMMON_MODULES: Final = (
+    "sqlite3",
+    "swarmd.api.networking.domains",
+    "swarmd.api.replicas.messages",
+    "swarmd.api.replicas.overlap",
+    "swarmd.api.templates.container",
+    "swarmd.artifacts.incoming",
+    "swarmd.csi.driver",
+    "swarmd.rpc.channel",
+    "swarmd.rpc.task_stats",
+    "workers.common.program",
+)
 _MAX_REQUEST_BYTES: Final = 1 << 20
 _MAX_DESCRIPTORS: Final = 64
 # Indexes into /proc/self/stat, counted from the field after the command name.
@@ -29,16 +43,12 @@ ENVIRONMENT: Final = 47  # env_start, followed by env_end
 
 
 def serve(parent: socket.socket) -> None:
-    """Handle import and fork requests until the parent closes the socket."""
+    """Fork for each request with descriptors, and answer the others, until the socket closes."""
     while True:
         line, descriptors, _, _ = socket.recv_fds(parent, _MAX_REQUEST_BYTES, _MAX_DESCRIPTORS)
         if not line:
             return
         request = json.loads(line)
-        try:
-            main = importlib.import_module(f"{request['module']}.__main__").main
-        except Exception:  # noqa: BLE001 - the executed subprocess reports the same error
-            return
         if not descriptors:
             parent.send(b"{}")
         elif pid := fork_orphan():
@@ -47,7 +57,7 @@ def serve(parent: socket.socket) -> None:
             parent.send(json.dumps({"pid": pid}).encode())
         else:
             parent.close()
-            _run_child(request, descriptors, main)
+            _run_child(request, descriptors)
 
 
 def fork_orphan() -> int:
@@ -70,17 +80,15 @@ def fork_orphan() -> int:
     return pid
 
 
-def _run_child(
-    request: Mapping[str, Any],
-    descriptors: Sequence[int],
-    main: Callable[[Any], Awaitable[None]],
-) -> NoReturn:
+def _run_child(request: Mapping[str, Any], descriptors: Sequence[int]) -> NoReturn:
     """Run the requested subprocess as if it had been executed."""
     os.setsid()
     os.environ.clear()
     os.environ.update(request["environment"])
     _renumber(descriptors, request["descriptors"])
     set_process_title(sys.executable, "-P", "-m", request["module"])
+    main = importlib.import_module(f"{request['module']}.__main__").main
+    gc.freeze()
     gc.enable()
     from workers.common.program import run_worker  # noqa: PLC0415 - already loaded by now
 
@@ -119,5 +127,6 @@ def exit_with_parent() -> None:
 if __name__ == "__main__":
     exit_with_parent()  # before the slow imports
     gc.disable()
-    importlib.import_module("workers.agent.__main__")  # every node needs the agent
+    for module in COMMON_MODULES:
+        importlib.import_module(module)
     serve(socket.socket(fileno=int(os.environ.pop(TEMPLATE_FD))))

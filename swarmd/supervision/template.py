@@ -60,7 +60,7 @@ class Template:
         self._idle_timer: asyncio.TimerHandle | None = None
 
     async def prepare(self, module: str) -> None:
-        """Wait until the template has imported the module, or has failed.
+        """Wait until the template can fork the module, or has failed.
 
         The caller must then call `fork` without yielding to the event loop.
         """

@@ -2,6 +2,8 @@
 
 import os
 import signal
+import subprocess
+import sys
 from collections.abc import Iterator
 
 import psutil
@@ -9,6 +11,7 @@ import pytest
 
 from swarmd.supervision.template import Template
 from tests.support.cluster import RealNode, wait
+from workers.template import COMMON_MODULES
 
 SUBPROCESSES = ("manager", "agent")
 
@@ -42,10 +45,24 @@ def children(node: RealNode, name: str) -> list[psutil.Process]:
     return [process for process in processes if f"workers.{name}" in process.cmdline()]
 
 
-async def test_template_does_not_fork_unimportable_module() -> None:
-    template = Template(os.environ)
+async def test_child_with_unimportable_module_fails_alone() -> None:
+    template, stdin = Template(os.environ), os.open(os.devnull, os.O_RDONLY)
     try:
-        await template.prepare("workers.nothing")
-        assert template.fork("workers.nothing", {}, {}) is None
+        for _ in range(2):
+            await template.prepare("workers.nothing")
+            assert 1 == template.fork("workers.nothing", {}, {stdin: 0}).wait()
     finally:
+        os.close(stdin)
         template.close()
+
+
+def test_template_imports_most_of_the_common_modules_and_no_others() -> None:
+    agent, manager = (imported(f"workers.{name}.__main__") for name in SUBPROCESSES)
+    shared = imported(*COMMON_MODULES)
+    assert set() == shared - (agent & manager)
+    assert len(shared) > 0.85 * len(agent & manager)
+
+
+def imported(*modules: str) -> set[str]:
+    script = f"import sys, {', '.join(modules)}; print(*sys.modules)"
+    return set(subprocess.check_output([sys.executable, "-c", script], text=True).split())
