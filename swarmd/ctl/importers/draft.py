@@ -23,6 +23,14 @@ class Service:
     definition: dict[str, Any]
     notices: list[Notice] = field(default_factory=list)
 
+    def values(self, constraint: str) -> Any:
+        """Return the service as a Compose file has it, with the placement constraint, if any."""
+        definition = {"image": "host", "network_mode": "host", **self.definition}
+        if constraint:
+            placement = {"placement": {"constraints": [constraint]}}
+            definition["deploy"] = self.definition["deploy"] | placement
+        return _render(definition)
+
 
 @dataclass(slots=True)
 class Draft:
@@ -61,11 +69,8 @@ class Draft:
                 yield ""
             for notice in sorted(set(service.notices)):
                 yield from _comment(str(notice), "  ")
-            definition = {"image": "host", "network_mode": "host", **service.definition}
-            if node:
-                placement = {"placement": {"constraints": [f"node.hostname == {node}"]}}
-                definition["deploy"] = service.definition["deploy"] | placement
-            block = write({service.name: _render(definition)}, escape=False, sort=False)
+            values = service.values(f"node.hostname == {node}" if node else "")
+            block = write({service.name: values}, escape=False, sort=False)
             yield from (f"  {line}" for line in block.removesuffix("...\n").splitlines())
 
 

@@ -2,7 +2,6 @@
 
 import contextlib
 import io
-import json
 import os
 import re
 from collections.abc import Iterable, Mapping, Sequence
@@ -17,8 +16,9 @@ from supervisor.options import EventListenerPoolConfig, ServerOptions
 from swarmd import api
 from swarmd.api import supervisor_programs
 from swarmd.ctl.compose.errors import ComposeError
-from swarmd.ctl.compose.project import LoadContext, load
+from swarmd.ctl.compose.project import LoadContext, load_documents
 from swarmd.ctl.compose.stack import Stack, build_stack
+from swarmd.ctl.compose.yaml_reader import Document
 from swarmd.ctl.importers import placeholders, supervisor, supervisor_file, supervisor_keys
 from swarmd.ctl.importers.draft import Draft, Service, service_name
 from swarmd.ctl.importers.owners import Owner
@@ -180,17 +180,15 @@ def build(
     """Return a stack on the endpoint's node. A secret without a value keeps its stored one."""
     if not services:
         return Stack(settings.stack, {}, {}, {}, {}, {}, {}, ())
-    for service in services:
-        constraints = [f"node.id == {settings.node_id}"]
-        service.definition["deploy"]["placement"] = {"constraints": constraints}
+    values = {item.name: item.values(f"node.id == {settings.node_id}") for item in services}
     context = LoadContext(Path("/"), {}, lambda path: (secrets.get(path.name) or "").encode())
     declared = {
         name: {"file": name} if value else {"external": True, "name": f"{settings.stack}_{name}"}
         for name, value in secrets.items()
     }
-    text = f"{Draft([settings.file], list(services)).write()}secrets: {json.dumps(declared)}"
+    document = Document(settings.file, {"services": values, "secrets": declared})
     try:
-        return build_stack(settings.stack, load([(settings.file, text.encode())], context), context)
-    except ComposeError as error:  # its line is in the generated text
+        return build_stack(settings.stack, load_documents((document,), context), context)
+    except ComposeError as error:  # its keys are those of the converted service
         reason = ": ".join(map(str, (*error.key_path[1:], error.reason)))
         raise ConversionError(reason, Location(settings.file)) from error
