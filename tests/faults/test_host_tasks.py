@@ -22,6 +22,7 @@ from tests.support.host_engine import (
     task_pid,
 )
 from workers.agent.executors.errors import ExecutorError, ExitError, GoneError
+from workers.agent.executors.supervisor.plugin.spawner import BURST_STARTS
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(60)]
 
@@ -114,29 +115,40 @@ async def test_stop_completes_while_agent_is_down(state_dir: StateDir) -> None:
             await second.controller(task).wait()
 
 
+async def start_zygote(engine: HostEngine) -> tuple[psutil.Process, list[int]]:
+    """Start a burst of tasks, and return the zygote and their PIDs."""
+    controllers = [await engine.prepare_task("sleep", "60") for _ in range(2 * BURST_STARTS)]
+    for controller in controllers:
+        await controller.start()
+    pids = [await task_pid(controller) for controller in controllers]
+    (zygote,) = (child for child in psutil.Process(engine.pid).children() if child.pid not in pids)
+    return zygote, pids
+
+
+async def test_zygote_exits_after_a_burst(engine: HostEngine) -> None:
+    zygote, pids = await start_zygote(engine)
+    assert await eventually(lambda: not is_alive(zygote.pid), 30)
+    await (await engine.start_task("true")).wait()
+    assert set(pids) == {child.pid for child in psutil.Process(engine.pid).children()}
+
+
 async def test_killed_zygote_is_replaced(engine: HostEngine) -> None:
-    first = await engine.start_task("sleep", "60")
-    main = (await first.container_status()).pid
-    supervisord = psutil.Process(engine.pid)
-    helpers = [child for child in supervisord.children() if child.pid != main]
-    assert 1 == len(helpers)
-    helpers[0].kill()
-    assert await eventually(lambda: not is_alive(helpers[0].pid))
+    zygote, pids = await start_zygote(engine)
+    zygote.kill()
+    assert await eventually(lambda: not is_alive(zygote.pid))
     for _ in range(2):
         await (await engine.start_task("true")).wait()
-    assert is_alive(main)
+    assert all(map(is_alive, pids))
 
 
 async def test_hung_zygote_fails_one_start_and_is_replaced(engine: HostEngine) -> None:
-    first = await engine.start_task("sleep", "60")
-    main = (await first.container_status()).pid
-    helpers = [p for p in psutil.Process(engine.pid).children() if p.pid != main]
-    helpers[0].suspend()
+    zygote, pids = await start_zygote(engine)
+    zygote.suspend()
     with pytest.raises(ExecutorError, match="cannot start: unknown error during fork"):
         await engine.start_task("sleep", "60")
     await (await engine.start_task("true")).wait()
-    assert not is_alive(helpers[0].pid)
-    assert {main} < {p.pid for p in psutil.Process(engine.pid).children()}
+    assert not is_alive(zygote.pid)
+    assert all(map(is_alive, pids))
 
 
 async def test_executor_waits_for_suspended_supervisord(engine: HostEngine) -> None:

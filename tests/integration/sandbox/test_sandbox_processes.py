@@ -11,6 +11,7 @@ from tests.fakes.running_node import is_alive
 from tests.support.cluster import wait
 from tests.support.exec_client import run_ctl, spawn_ctl
 from tests.support.sandbox import SECONDS, ctl, open_directory
+from workers.agent.executors.supervisor.plugin.spawner import BURST_STARTS
 
 LIST_PROCESSES = 'for p in /proc/[0-9]*; do read c <$p/comm && echo "$c"; done; true'
 
@@ -58,9 +59,11 @@ def test_exit_status_is_reported(node, create, script, code, error):
     assert code == run_ctl(node, "exec", service.id, "sh", "-c", script).returncode
 
 
-# supervisord forks without its zygote if the settings are large.
-@pytest.mark.parametrize("padding", [0, 70_000])
-def test_stop_signal_ends_every_process(node, create, padding):
+# The zygote forks the tasks that follow many others, unless their settings are large.
+@pytest.mark.parametrize(("others", "padding"), [(0, 0), (BURST_STARTS, 0), (BURST_STARTS, 70_000)])
+def test_stop_signal_ends_every_process(node, create, others, padding):
+    for _ in range(others):
+        create()
     flags = ("--sandbox", "--stop-grace-period=1h", f"--env=X={'x' * padding}")
     service = create(*flags, command=["sh", "-c", "setsid sleep 1000 & exec sleep 1000"])
     wait(lambda: len(namespace_members(service.pid)) == 3, "the background process", SECONDS)

@@ -3,6 +3,7 @@
 import os
 import socket
 import subprocess
+from types import SimpleNamespace
 
 import psutil
 import pytest
@@ -36,6 +37,36 @@ def test_task_starts_whatever_an_upgrade_has_installed(installed, monkeypatch, t
         monkeypatch.setattr(zygote, "GREETING", b"0.0.1")
     elif installed == "nothing":
         monkeypatch.setattr(spawner, "COMMAND", (str(tmp_path / "python"),))
+    client, before = spawner.Spawner(), set(psutil.Process().children())
+    run_programs(client, spawner.BURST_STARTS + 1, tmp_path)
+    (helper,) = set(psutil.Process().children()) - before
+    if installed == "the same":
+        assert list(spawner.COMMAND) == helper.cmdline()
+        client.close()
+    helper.wait()
+
+
+def test_zygote_runs_only_during_a_burst(monkeypatch, tmp_path):
+    monkeypatch.setattr(spawner, "_START_SECONDS", 30.0)
+    monkeypatch.setattr(spawner, "time", clock := SimpleNamespace(monotonic=lambda: 100.0))
+    client, before, timers = spawner.Spawner(), set(psutil.Process().children()), []
+    run_programs(client, spawner.BURST_STARTS - 1, tmp_path)
+    client.close_after_burst(timers.append)
+    assert (before, []) == (set(psutil.Process().children()), timers)
+
+    run_programs(client, 1, tmp_path)
+    client.close_after_burst(timers.append)
+    (helper,) = set(psutil.Process().children()) - before
+    assert [5.0] == timers
+
+    clock.monotonic = lambda: 105.0
+    client.close_after_burst(timers.append)
+    helper.wait(timeout=30)
+    run_programs(client, 1, tmp_path)
+    assert (before, [5.0]) == (set(psutil.Process().children()), timers)
+
+
+def run_programs(client, count, directory):
     setup = Setup(*[0] * len(Setup._fields))._replace(
         file="/bin/sh",
         argv=["sh", "-c", "echo $WORD"],
@@ -47,13 +78,7 @@ def test_task_starts_whatever_an_upgrade_has_installed(installed, monkeypatch, t
         nice=None,
         parent=os.getpid(),
     )
-    client, before = spawner.Spawner(), set(psutil.Process().children())
-    with (tmp_path / "output").open("wb") as file:
-        for _ in range(2):
+    with (directory / "output").open("wb") as file:
+        for _ in range(count):
             assert 0 == os.waitpid(client.start(setup, Descriptors(*[file.fileno()] * 4)), 0)[1]
-    (helper,) = set(psutil.Process().children()) - before
-    if installed == "the same":
-        assert list(spawner.COMMAND) == helper.cmdline()
-        client.close()
-    helper.wait()
-    assert 2 == (tmp_path / "output").read_text().count("grün\n")
+    assert count == (directory / "output").read_text().count("grün\n")

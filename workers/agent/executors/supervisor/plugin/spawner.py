@@ -1,4 +1,4 @@
-"""Start children of supervisord through the zygote, or directly if that is unavailable."""
+"""Start children of supervisord directly, or through the zygote during a burst of starts."""
 
 import contextlib
 import errno
@@ -8,6 +8,8 @@ import signal
 import socket
 import sys
 import time
+from collections import deque
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Final, NoReturn
@@ -16,6 +18,9 @@ from swarmd.system import libc
 from workers.agent.spawn import pid_namespace, run_zygote, zygote
 from workers.agent.spawn.setup import Descriptors, Setup, die_with_parent, fork_with_signals
 
+# A direct fork costs a few milliseconds more, and the zygote's start costs about ten times that.
+BURST_STARTS: Final = 10
+_BURST_SECONDS: Final = 5.0
 _START_SECONDS: Final = 0.5  # Its files may be on a stalled disk.
 _RETRY_SECONDS: Final = 60.0
 _RESPONSE_TIMEOUT: Final = 2.0  # A fork normally takes less than a millisecond.
@@ -23,9 +28,10 @@ COMMAND: Final = (sys.executable, "-ISB", "-Xutf8", str(Path(run_zygote.__file__
 
 
 class Spawner:
-    """The zygote's client. It starts the zygote for the first task."""
+    """The zygote's client. The zygote takes memory, so it runs only during a burst."""
 
     def __init__(self) -> None:
+        self._starts = deque([-math.inf], maxlen=BURST_STARTS)
         self._socket: socket.socket | None = None
         self._pidfd = -1  # Unlike a PID, a pidfd cannot come to refer to another process.
         self._retry_at = 0.0 if zygote.SYS_CLONE else math.inf
@@ -36,7 +42,8 @@ class Spawner:
         A child may exist even after an error, and the caller must ensure that it is killed.
         A sandbox needs an `init_pipe`; see `pid_namespace`.
         """
-        if self._socket is None and time.monotonic() >= self._retry_at:
+        self._starts.append(now := time.monotonic())
+        if self._socket is None and self._retry_at <= now < self._burst_end:
             self._start_zygote()
         try:
             is_sent = self._socket and zygote.send(self._socket, setup, descriptors, *init_pipe)
@@ -50,8 +57,16 @@ class Spawner:
             setup.run(descriptors)
         return pid
 
+    def close_after_burst(self, call_again_in: Callable[[float], None]) -> None:
+        """Stop the zygote if the burst is over."""
+        seconds = self._burst_end - time.monotonic()
+        if seconds <= 0:
+            self.close()
+        elif self._socket:
+            call_again_in(seconds)
+
     def close(self) -> None:
-        """Stop the zygote. The next task starts a new one."""
+        """Stop the zygote. The next task of a burst starts a new one."""
         if self._socket is None:
             return
         self._socket.close()
@@ -59,6 +74,10 @@ class Spawner:
         with contextlib.suppress(ProcessLookupError):  # supervisord reaped it already
             libc.pidfd_send_signal(self._pidfd, signal.SIGKILL)
         os.close(self._pidfd)
+
+    @property
+    def _burst_end(self) -> float:
+        return self._starts[0] + _BURST_SECONDS
 
     def _receive_pid(self) -> int:
         assert self._socket is not None

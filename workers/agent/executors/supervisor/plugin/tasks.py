@@ -264,6 +264,7 @@ class Tasks:
                     self._start_one(process)
         if self._to_start:
             self._wakeup.now()
+        self.spawner.close_after_burst(self._wakeup.within)
         if (seconds := self._descendants.check()) is not None:
             self._wakeup.within(seconds)
         if self._held:
