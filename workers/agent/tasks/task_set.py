@@ -5,7 +5,6 @@ deleted from the database. If the agent crashes in between, the next one complet
 """
 
 import asyncio
-import contextlib
 from collections import ChainMap, defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Iterator
 from dataclasses import replace
@@ -15,23 +14,20 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import conditions, tasks
+from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.lifecycle.dependencies import Condition
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.concurrency import Changes, wait_event
 from swarmd.csi.driver import Drivers
 from swarmd.logs import fields, get_logger
-from swarmd.state.dns_clients import remove_stale_links
 from swarmd.state.task_dirs import TaskDirs
 from swarmd.state.task_file import Record
 from workers.agent.artifacts.cache import ArtifactCache
 from workers.agent.csi.volume_set import VolumeSet, tasks_using
-from workers.agent.executors import Controller, Dependencies, HoldsSockets
+from workers.agent.executors import Controller, Dependencies
 from workers.agent.executors.choose import Engines
-from workers.agent.executors.errors import ExecutorError, TemporaryError
+from workers.agent.executors.errors import TemporaryError
 from workers.agent.leases.holder import Guard, LeaseHolder
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.router import TrafficRouter
@@ -40,13 +36,15 @@ from workers.agent.session.assignments import changes
 from workers.agent.session.manager_contact import ManagerContact
 from workers.agent.session.reporter import Reporter
 from workers.agent.tasks import boots
+from workers.agent.tasks.adoption import Adoption
+from workers.agent.tasks.cleanup import Cleanup
 from workers.agent.tasks.config_cache import ConfigCache
 from workers.agent.tasks.dependencies import DependencySet
 from workers.agent.tasks.gates import Gates
 from workers.agent.tasks.handover import Peer
-from workers.agent.tasks.local_restarts import LocalRestarts, same_replica
+from workers.agent.tasks.local_restarts import LocalRestarts
 from workers.agent.tasks.outages import Outages
-from workers.agent.tasks.socket_retention import SocketRetention
+from workers.agent.tasks.start_conditions import StartConditions, is_local_boot_job
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.statuses import Statuses
 from workers.agent.tasks.task_db import TaskDb
@@ -58,8 +56,6 @@ log = get_logger(__name__)
 
 _MAX_CONCURRENT_STARTS: Final = 64
 _START_SLOT_SECONDS: Final = 5.0
-_RECHECK_SECONDS: Final = 1.0
-_SURPLUS_SECONDS: Final = 5.0  # once a task runs, its manager has this long to stop a duplicate
 
 
 class TaskSet:
@@ -95,7 +91,6 @@ class TaskSet:
         self._engines = engines
         self._db = db
         self._reporter = reporter
-        self._dirs = dirs
         self._directory = dirs.disk.tasks
         self._clock = clock
         self._rng = rng
@@ -113,12 +108,9 @@ class TaskSet:
         self._reassigned: dict[str, api.Task] = {}  # assigned again during their removal
         self._by_slot: defaultdict[tuple[str, int], list[TaskManager]] = defaultdict(list)
         self._task_added = Changes()
-        self._files_removed = Changes()
         self._group = asyncio.TaskGroup()
         self._config_cache = config_cache
         self._changed = Changes()
-        # Tasks that a manager may consider stopped although they are still running.
-        self._unsupervised: dict[str, TaskManager] = {}
         self.is_shutting_down = False
         self.contact = ManagerContact(clock, self._notify)
         self.gates = Gates(dirs.disk, clock)
@@ -133,6 +125,34 @@ class TaskSet:
             is_alone=is_alone,
             clock=clock,
             rng=rng,
+        )
+        self._adoption = Adoption(
+            db=db,
+            reporter=reporter,
+            boot=self._boot,
+            leases=self.leases,
+            gates=self.gates,
+            outages=outages,
+        )
+        self._start_conditions = StartConditions(
+            self._managers,
+            assign=self._assign,
+            changed=self._changed,
+            contact=self.contact,
+            restarts=self.restarts,
+            gates=self.gates,
+            leases=self.leases,
+            networks=networks,
+            clock=clock,
+        )
+        self._cleanup = Cleanup(
+            self._all_managers,
+            knows_all_tasks=self._knows_all_tasks,
+            changed=self._changed,
+            contact=self.contact,
+            engines=engines,
+            dirs=dirs,
+            clock=clock,
         )
 
     async def run(self) -> None:
@@ -150,15 +170,12 @@ class TaskSet:
                 self._group.create_task(self._config_cache.run())
             self._adopt(self._db.records)
             self._group.create_task(self.gates.run())
-            self._group.create_task(self._remove_orphans())
-            self._group.create_task(self._remove_dns_links())
+            self._group.create_task(self._cleanup.run())
             self._group.create_task(self.leases.keep_guard_running(self._expire_lease))
-            for holder in self._engines.socket_holders:
-                self._group.create_task(self._close_sockets(holder))
             if self._networks is not None:
                 self._group.create_task(self._networks.run(self.live, self._retry_on_networks))
             while True:
-                self._end_unseen_waits()
+                self._start_conditions.end_unseen_waits()
                 seconds = None if self.is_shutting_down else self.restarts.reconcile()
                 await wait_event(self._changed.next, self._clock, seconds)
 
@@ -185,11 +202,7 @@ class TaskSet:
             for manager in self._managers.values():
                 manager.retry()
         if update.complete:
-            self._unsupervised |= {
-                manager.task.id: manager
-                for manager in self._active()
-                if not manager.should_run or conditions.local_restarts(manager.status)
-            }
+            self._start_conditions.find_unsupervised(self._active())
         self._cache_configs()
         self.contact.connected()
 
@@ -250,7 +263,7 @@ class TaskSet:
 
     def task_statuses(self) -> Iterator[tuple[api.Task, api.TaskStatus]]:
         """Yield each task with its latest status, including those being removed."""
-        for manager in (*self._managers.values(), *self._removing.values()):
+        for manager in self._all_managers():
             yield manager.task, manager.status
 
     async def wait_assigned(self) -> None:
@@ -275,13 +288,8 @@ class TaskSet:
 
     def _adopt(self, records: Collection[Record]) -> None:
         for record in records:
-            self.leases.adopt(record.task)
+            self._adoption.adopt_record(record)
             if record.assigned:
-                self._boot.mark_earlier_exit(record.task)
-                has_ended = self._outages and record.task.id in self._outages.missed_ends
-                if tasks.is_running(record.task) and not has_ended:
-                    self.gates.adopt(record.task)
-                self._reporter.update(record.task.id, record.task.status)
                 self._managers[record.task.id] = self._start(record.task)
                 self.restarts.adopt(self._managers[record.task.id])
             else:
@@ -292,46 +300,12 @@ class TaskSet:
                 extra=fields(assigned=len(self._managers), to_remove=len(self._removing)),
             )
 
-    async def _remove_orphans(self) -> None:
-        """Remove what belongs to no task. If the database was lost, a manager must list them."""
-        with_files = await asyncio.to_thread(self._dirs.task_ids)
-        while self._db.was_lost and not self._dependencies.is_complete:
-            await self._changed.next.wait()
-        known = {task.id for task in self.known()}
-        self._engines.adopt(sorted(known))
-        for task_id in with_files - known:
-            self._dirs.remove(task_id)
-            self._files_removed.notify()
-
-    async def _remove_dns_links(self) -> None:
-        """Delete stale links at startup, and once for each batch of removed tasks."""
-        while True:
-            removed = self._files_removed.next
-            await asyncio.to_thread(remove_stale_links, self._dirs)
-            await removed.wait()
-            await self._clock.sleep(_RECHECK_SECONDS)
-
-    async def _close_sockets(self, holder: HoldsSockets) -> None:
-        """Close the sockets of services that have left this node, which only a manager knows."""
-        retention = SocketRetention()
-        while True:
-            changed, is_pending = self._changed.next, True
-            with contextlib.suppress(ExecutorError):  # The executor reports its engine's outage.
-                held, now = await holder.held_sockets(), self._clock.monotonic()
-                managers = (*self._managers.values(), *self._removing.values()) if held else ()
-                states = ((manager.task, manager.has_exited) for manager in managers)
-                due = retention.due(held if self.contact.is_connected else (), states, now)
-                if due:
-                    await holder.close_sockets(due)
-                is_pending = retention.is_pending
-            await wait_event(changed, self._clock, _RECHECK_SECONDS if is_pending else None)
-
     def _assign(self, task: api.Task) -> None:
         if task.id in self._removing:
             self._reassigned[task.id] = task
             return
         manager = self._managers.get(task.id)
-        if manager is not None and _is_local_boot_job(manager) and TaskLabel.AWAITS_BOOT.read(task):
+        if manager is not None and is_local_boot_job(manager) and TaskLabel.AWAITS_BOOT.read(task):
             task = boots.for_local_run(task)  # stopping it would make it run twice
         self._db.put(task)
         if manager is not None:
@@ -339,17 +313,10 @@ class TaskSet:
             self.gates.observe(manager)
             if tasks.has_started(task) and TaskCondition.DATA_WAIT.holds(manager.status):
                 manager.start_locally()  # An earlier agent has restarted it.
-                self._unsupervised[task.id] = manager
+                self._start_conditions.add_unsupervised(manager)
             self._refresh_routes(task)
         else:
-            if conditions.waits_for_node(task.status):
-                task.status.err = ""  # the manager's note that this node was down
-                self._reporter.update(task.id, task.status)
-            elif self._boot.mark_earlier_exit(task):  # The database has lost it.
-                self._reporter.update(task.id, task.status)
-            self._db.put_status(task.id, task.status)
-            if tasks.is_running(task):  # The database has lost it.
-                self.leases.adopt(task)
+            self._adoption.adopt_assignment(task)
             self._managers[task.id] = self._start(task)
 
     def _drop(self, task_id: str) -> None:
@@ -380,7 +347,7 @@ class TaskSet:
             secret_values=self._dependencies.secret_values,
             has_stack_stopped=self.gates.has_stopped,
             before_prepare=self.gates.require_open,
-            before_start=self._wait_until_startable,
+            before_start=self._start_conditions.wait,
             before_remove=self._before_remove,
             clock=self._clock,
             rng=self._rng,
@@ -396,15 +363,14 @@ class TaskSet:
     async def _run_manager(self, manager: TaskManager) -> None:
         await manager.run()
         task_id = manager.task.id
-        self._dirs.remove_volatile(task_id)
-        self._files_removed.notify()
+        self._cleanup.remove_volatile_files(task_id)
         del self._removing[task_id]
         slot = manager.task.service_id, manager.task.slot
         self._by_slot[slot].remove(manager)
         if not self._by_slot[slot]:
             del self._by_slot[slot]
         self.leases.release(task_id)
-        self._unsupervised.pop(task_id, None)
+        self._start_conditions.discard(task_id)
         self._notify()
         self._refresh_routes(manager.task)
         self._db.delete(task_id)
@@ -412,9 +378,15 @@ class TaskSet:
         if reassigned is not None:
             self._assign(reassigned)
 
+    def _all_managers(self) -> list[TaskManager]:
+        return [*self._managers.values(), *self._removing.values()]
+
     def _active(self) -> list[TaskManager]:
-        managers = (*self._managers.values(), *self._removing.values())
-        return [manager for manager in managers if not manager.has_exited]
+        return [manager for manager in self._all_managers() if not manager.has_exited]
+
+    def _knows_all_tasks(self) -> bool:
+        """Return whether no task can be missing. After a lost database, a manager lists them."""
+        return not self._db.was_lost or self._dependencies.is_complete
 
     def _notify(self) -> None:
         self._changed.notify()
@@ -423,7 +395,7 @@ class TaskSet:
         self._observe(manager.task, manager.status)
         self.gates.observe(manager)
         if manager.has_exited:
-            self._unsupervised.pop(manager.task.id, None)
+            self._start_conditions.discard(manager.task.id)
             self.leases.release(manager.task.id)
             self.restarts.record_exit(manager)
             if self._outages is not None:
@@ -431,64 +403,13 @@ class TaskSet:
             if self._networks is not None:
                 self._networks.wake()
         elif manager.state.started_locally:
-            self._unsupervised[manager.task.id] = manager
+            self._start_conditions.add_unsupervised(manager)
         self._refresh_routes(manager.task)
         self._notify()
 
-    async def _wait_until_startable(self, starting: TaskManager) -> None:
-        """Keep a task from running alongside its predecessor or replacement, or unisolated."""
-        task = starting.task
-        while (
-            self.restarts.needs_confirmation(task)
-            or self.contact.is_removed
-            or self._awaits_local_boot_job(task)
-            or any(
-                same_replica(task, other.task)
-                and other.state.desired >= api.TaskState.SHUTDOWN
-                and not other.state.is_replaceable
-                for other in self._unsupervised.values()
-            )
-        ):
-            await wait_event(self._changed.next, self._clock, _RECHECK_SECONDS)
-        await self.gates.wait_turn(starting)
-        if self._networks is not None:
-            self._networks.require_isolation(task)
-        if (manager := self._managers.get(task.id)) and self.contact.is_connected:
-            self._stop_lock_holder(manager)
-        await self.leases.acquire(task)
-
-    def _end_unseen_waits(self) -> None:
-        """End the local restarts that wait for their data, which a manager would see as running."""
-        for manager in list(self._unsupervised.values()) if self.contact.is_connected else ():
-            if TaskCondition.DATA_WAIT.holds(manager.status):
-                manager.interrupt()
-
-    def _awaits_local_boot_job(self, task: api.Task) -> bool:
-        """Return whether a dependency still runs, although a manager considers it finished."""
-        depends_on = options.of_task(task).depends_on
-        return Condition.COMPLETED in depends_on.values() and any(
-            depends_on.get(other.task.service_annotations.name) is Condition.COMPLETED
-            for other in filter(_is_local_boot_job, self._managers.values())
-        )
-
-    def _stop_lock_holder(self, waiting: TaskManager) -> None:
-        """Stop a replica's old task if its manager waits for the new one, which needs its lock.
-
-        Managers before 0.5.0 do not know of the lock, and follow a start-first order.
-        """
-        holder = self._managers.get(TaskCondition.DATA_LOCKED.detail(waiting.status))
-        if holder is None or not same_replica(waiting.task, holder.task):
-            return
-        old = holder.snapshot()
-        is_kept = tasks.is_wanted(old) and holder.status_age >= _SURPLUS_SECONDS
-        if is_kept and tasks.is_running(old) and not waiting.state.started_locally:
-            log.info("stopping a task for its replacement", extra=fields(task=tasks.name(old)))
-            old.desired_state = api.TaskState.SHUTDOWN
-            self._assign(old)
-
     def _find_peers(self, task: api.Task, *, all_slots: bool) -> Iterator[Peer]:
         if all_slots:
-            managers = [*self._managers.values(), *self._removing.values()]
+            managers = self._all_managers()
         else:
             in_slot = self._by_slot[task.service_id, task.slot]
             managers = [other for other in in_slot if not other.state.stop_reason]
@@ -571,10 +492,3 @@ class TaskSet:
         report_delay = partial(self._report_delay, task.id)
         dependencies = replace(dependencies, find_task=self._find_task, report_delay=report_delay)
         return self._engines.controller(task, dependencies, self._directory / task.id)
-
-
-def _is_local_boot_job(manager: TaskManager) -> bool:
-    """Return whether the task is a job that this node started at boot, and that still runs."""
-    task = manager.task
-    is_active = manager.is_starting or not manager.has_exited
-    return is_active and tasks.belongs_to_job(task) and TaskLabel.AWAITS_BOOT.read(task)
