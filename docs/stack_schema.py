@@ -112,7 +112,8 @@ def _list(items: validators.ListOf) -> Schema:
     item = _translate(items.item)
     if items.expand:
         item["type"] = [*item["type"], "string", "integer"]
-    return {"type": ["array", "null", *["string"] * items.single], "items": item}
+    types = ["array", "null", "string"] if items.single else ["array", "null"]
+    return {"type": types, "items": item}
 
 
 @_translate.register
@@ -139,8 +140,13 @@ def _pairs(pairs: validators.Pairs) -> Schema:
 @_translate.register
 def _fields(fields: validators.Fields) -> Schema:
     ignored = {key: {"description": "Ignored by swarmd."} for key in sorted(fields.ignored)}
+    types = ["object"]
+    if fields.parse_short:
+        types.append("string")
+    if fields.nullable:
+        types.append("null")
     return {
-        "type": ["object", *["string"] * bool(fields.parse_short), *["null"] * fields.nullable],
+        "type": types,
         "properties": {key: _translate(value) for key, value in fields.known.items()} | ignored,
         "patternProperties": {"^x-(?!swarmd$)": {}},
         "additionalProperties": False,
@@ -184,6 +190,6 @@ def _option_value(kind: OptionType[Any]) -> Schema:
         pattern, expected = _OPTION_PATTERNS[kind.metavar]
         return _matching(f"{pattern}|", expected, "number", "null")
     if kind.is_list:
-        types = ["array", *["object"] * kind.is_mapping, *_SCALAR]
+        types = ["array", "object", *_SCALAR] if kind.is_mapping else ["array", *_SCALAR]
         return {"type": types, "items": {"type": _SCALAR}}
     return {"type": _SCALAR}

@@ -159,7 +159,8 @@ def convert(name: str, value: Any, default: Any) -> Any:
 def _convert_number(name: str, value: Any, default: float) -> float:
     number, (low, high) = float(str(value)), RANGES[name]
     if number != default and not low <= number <= (high or number):
-        raise ValueError(f"{value!r} must be at least {low}" + f" and at most {high}" * bool(high))
+        maximum = f" and at most {high}" if high else ""
+        raise ValueError(f"{value!r} must be at least {low}{maximum}")
     if name.endswith("_tick") and not number:
         raise ValueError(f"{value!r} must be more than 0")
     if isinstance(default, int) and not number.is_integer():

@@ -118,4 +118,6 @@ def format_limits(limits: Grant.Limits) -> str:
         "--max-replicas": [limits.max_replicas],
     }
     flags = [f"{flag} {item}" for flag, items in values.items() for item in items if item]
-    return " ".join(["--private-network"] * limits.private_network + flags)
+    if limits.private_network:
+        flags.insert(0, "--private-network")
+    return " ".join(flags)

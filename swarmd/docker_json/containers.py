@@ -71,7 +71,9 @@ class _Credentials(Object):
             reason = 'must either provide "file", "registry", or "config" for credential spec'
             raise _invalid("CredentialSpec", reason)
         if len(sources) > 1:
-            conflict = f"{', '.join(sources[:-1])}{',' * (len(sources) > 2)} and {sources[-1]}"  # noqa: PLR2004
+            *others, last = sources
+            conjunction = ", and " if len(others) > 1 else " and "
+            conflict = ", ".join(others) + conjunction + last
             raise _invalid("CredentialSpec", f"cannot specify both {conflict} credential specs")
         super().decode(message, name, data, location)
 

@@ -203,7 +203,9 @@ class Checker:
         if isinstance(event, Deleted):
             del table[obj.id]
         elif isinstance(obj, ReplicaData):
-            copies = [copy.hostname + " (stale)" * copy.stale for copy in obj.copies]
+            copies = [
+                f"{copy.hostname} (stale)" if copy.stale else copy.hostname for copy in obj.copies
+            ]
             move = f"{obj.move.State.Name(obj.move.state)} {obj.move.error}".rstrip()
             self._trace(f"{actor}: {obj.id}: home {obj.home.hostname}, {copies}, move {move}")
 

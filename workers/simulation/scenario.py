@@ -286,7 +286,7 @@ class Scenario:
                 ),
             ]
             if checker.is_restored:  # The nodes must still get the time to act on it.
-                differences = ["restored"] * (clock.now() < since + _RESTORE_SECONDS)
+                differences = ["restored"] if clock.now() < since + _RESTORE_SECONDS else []
             differences += faults.data.checks.find_differences()
             coverage.CURRENT.reset(token)
             if not differences:

@@ -93,7 +93,8 @@ def _inputs(values: options.ServiceOptions, container: api.ContainerSpec) -> Inp
     variables = {name: entry.partition("=")[2] for name, entry in entries.items() if "=" in entry}
     files = {reference.file.name: reference.config_id for reference in container.configs}
     for reference in container.secrets:  # Another format gives other values for the same ID.
-        files[reference.file.name] = reference.secret_id + "/2" * secret_env.expands(reference)
+        suffix = "/2" if secret_env.expands(reference) else ""
+        files[reference.file.name] = reference.secret_id + suffix
     files.pop(SECRET_TARGET, None)
     # A variable from a secret is identified by that secret's ID. Any file may define a name.
     secrets = {secret for name, secret in values.secret_env if name in names}

@@ -83,10 +83,8 @@ def _format_any(field: Field, verb: str, value: object) -> str:
     """Format a value, recursing into lists, maps and structs."""
     include_names = verb == "+v"
     if isinstance(value, Struct):
-        parts = [
-            f"{name}:" * include_names + _format_any(field, verb, item)
-            for name, item in value.fields.items()
-        ]
+        texts = {name: _format_any(field, verb, item) for name, item in value.fields.items()}
+        parts = [f"{name}:{text}" if include_names else text for name, text in texts.items()]
         return "{" + " ".join(parts) + "}"
     if isinstance(value, dict):
         pairs = (

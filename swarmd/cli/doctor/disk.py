@@ -54,7 +54,8 @@ def _check_space(path: Path, space: DiskSpace, *, is_runtime: bool) -> Finding:
     mount = next(
         parent for parent in (path.resolve(), *path.resolve().parents) if parent.is_mount()
     )
-    command = f"du -xh{' --inodes' * ('space' not in lacking)} -d2 {shlex.quote(str(mount))}"
+    flags = "-xh" if "space" in lacking else "-xh --inodes"
+    command = f"du {flags} -d2 {shlex.quote(str(mount))}"
     fix = f"enlarge the file system, or delete files: `{command}` shows where they are"
     if not is_runtime:
         fix += ", and `swarmctl data ls` lists orphaned data"

@@ -71,7 +71,8 @@ async def inspect(control: Control, name: str, output_format: str) -> None:
         return
     for key in ("Services", "RolledBackServices"):
         fields[key] = {
-            item["Name"]: item["Change"] + " (pending)" * item["Pending"] for item in fields[key]
+            item["Name"]: f"{item['Change']} (pending)" if item["Pending"] else item["Change"]
+            for item in fields[key]
         }
     fields["Failures"] = {
         item["Service"]: {"Message": item["Message"]}

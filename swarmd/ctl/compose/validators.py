@@ -337,7 +337,8 @@ def _format_go_float(value: float) -> str:
         return f"{exact:f}"
     digits = "".join(map(str, exact.as_tuple().digits))
     fraction = f".{digits[1:]}" if digits[1:] else ""
-    return f"{'-' * (value < 0)}{digits[0]}{fraction}e{exact.adjusted():+03d}"
+    sign = "-" if value < 0 else ""
+    return f"{sign}{digits[0]}{fraction}e{exact.adjusted():+03d}"
 
 
 @dataclass(frozen=True, slots=True)

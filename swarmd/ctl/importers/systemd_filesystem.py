@@ -135,7 +135,8 @@ class FileSystem:
             if key in self._presets:
                 values[option] = "true"
         for _, kind, option in _PATH_LISTS:
-            values[option] = ",".join("-" * rule.is_optional + rule.path for rule in self._of(kind))
+            paths = (f"-{rule.path}" if rule.is_optional else rule.path for rule in self._of(kind))
+            values[option] = ",".join(paths)
         return {OPTIONS[option].label: value for option, value in values.items() if value}
 
     def compose_keys(self) -> dict[str, Any]:

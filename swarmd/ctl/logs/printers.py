@@ -128,10 +128,11 @@ class BriefFormatter(PrefixFormatter):
         shown = filter(None, map(known.get, {*self._service_names, context.service_id}))
         if len(stacks := {item.spec.annotations.labels.get(labels.STACK) for item in shown}) == 1:
             name = name.removeprefix(f"{stacks.pop()}_")
-        name += f".{replica}" * replica.isdecimal()
-        return printable(
-            name + f"@{nodes.get(context.node_id, context.node_id)}" * (len(nodes) > 1)
-        )
+        if replica.isdecimal():
+            name += f".{replica}"
+        if len(nodes) > 1:
+            name += f"@{nodes.get(context.node_id, context.node_id)}"
+        return printable(name)
 
 
 def _format_attributes(message: api.LogMessage) -> str:

@@ -35,7 +35,7 @@ def span(seconds: float) -> str:
 
 
 def counted(number: int, thing: str) -> str:
-    return f"{number} {thing}{'s' * (number != 1)}"
+    return f"1 {thing}" if number == 1 else f"{number} {thing}s"
 
 
 def listed(names: Sequence[str], limit: int = _MAX_NAMES) -> str:

@@ -79,7 +79,9 @@ def _events(deployment: Deployment, *, is_daily: bool) -> Iterator[_Event]:
         yield _Event(f"Creating empty data directory {name}", is_change=True)
     if deployment.created_id:
         names = [member.name for member in deployment.members]
-        users = ", ".join(names + ["the proxy"] * deployment.is_certificate) or "no service yet"
+        if deployment.is_certificate:
+            names.append("the proxy")
+        users = ", ".join(names) or "no service yet"
         yield _Event(f"{deployment.created_name} is used by {users}")
     elif deployment.action == Deployment.ROLLBACK:
         yield from _rollback_events(deployment, deployment.members)
@@ -150,8 +152,10 @@ def show_outcome(deployment: Deployment, options: Options) -> None:
         if options.is_daily:
             options.remark(f"The {deployments.title(deployment)} continues in the background")
     elif options.is_daily:
-        advice = f": see `{words.command(f'status {deployment.subject}')}`"
-        _warn(_describe_outcome(deployment) + advice * (deployment.state != Deployment.ROLLED_BACK))
+        outcome = _describe_outcome(deployment)
+        if deployment.state != Deployment.ROLLED_BACK:
+            outcome += f": see `{words.command(f'status {deployment.subject}')}`"
+        _warn(outcome)
     else:
         _warn(_describe_outcome(deployment))
         commands = recovery_commands(deployment)

@@ -109,7 +109,9 @@ def drop_in_path(unit: str, root: str = "/etc") -> Path:
 def _scope(uid: int, is_user_unit: bool) -> list[str]:
     if not is_user_unit:
         return []
-    return ["--user"] + [f"--machine={pwd.getpwuid(uid).pw_name}@"] * (uid != os.getuid())
+    if uid == os.getuid():
+        return ["--user"]
+    return ["--user", f"--machine={pwd.getpwuid(uid).pw_name}@"]
 
 
 def find(path: Path) -> Predecessor | None:

@@ -78,8 +78,9 @@ def _append_zeros(crc: int, count: int) -> int:
 def _multiply(left: int, right: int) -> int:
     product = 0
     for bit in reversed(range(32)):
-        product ^= right * (left >> bit & 1)
-        right = right >> 1 ^ _POLYNOMIAL * (right & 1)
+        if (left >> bit) & 1:
+            product ^= right
+        right = (right >> 1) ^ _POLYNOMIAL if right & 1 else right >> 1
     return product
 
 

@@ -88,8 +88,10 @@ def _entries(tx: ReadTx, service: api.Service) -> Iterator[tuple[JournalEntry, C
 
 def _describe_revision(tx: ReadTx, revision: Revision) -> JournalEntry:
     note, text = revision.note, release_name(tx, revision)
-    text += note.origin.author and f" by {note.origin.author}"
-    text += ", which failed" * revision.failed
+    if note.origin.author:
+        text += f" by {note.origin.author}"
+    if revision.failed:
+        text += ", which failed"
     return JournalEntry(
         at=note.time,
         what="rolled back" if note.cause in _ROLLBACKS else "deployed",

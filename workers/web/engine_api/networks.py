@@ -64,7 +64,9 @@ async def list_networks(call: Call) -> Response:
 def _literal_pattern(pattern: str) -> str:
     """Escape everything in a regular expression except its anchors."""
     text = re.escape(pattern.removeprefix("^").removesuffix("$"))
-    return "^" * pattern.startswith("^") + text + "$" * pattern.endswith("$")
+    start = "^" if pattern.startswith("^") else ""
+    end = "$" if pattern.endswith("$") else ""
+    return start + text + end
 
 
 async def _active_overlays(call: Call) -> Overlays:

@@ -110,9 +110,8 @@ class _Runner:
         except (SwarmError, aio.AioRpcError) as error:
             await self._give_up()
             cause = from_rpc_error(error) if isinstance(error, aio.AioRpcError) else error
-            hook = "Its --after command is pending. " * bool(
-                self._job.after and self._position.node_id
-            )
+            is_hook_pending = self._job.after and self._position.node_id
+            hook = "Its --after command is pending. " if is_hook_pending else ""
             raise SwarmError(f"the roll stopped {self._place}: {cause}\n{hook}{_RESUME}") from None
         await retry(self._lock.delete, seconds)
         count = counted(len(self._position.finished), "node")

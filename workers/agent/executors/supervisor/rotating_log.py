@@ -43,7 +43,9 @@ def split(data: bytes, used: int, max_bytes: int, backups: int) -> list[bytes]:
     parts, room = [], max(0, max_bytes - used)
     start = max(0, len(data) - max_bytes * (backups + 2))
     while len(data) - start > room:
-        end = data.rfind(b"\n", start, start + room) + 1 or start + room * (room == max_bytes)
+        end = data.rfind(b"\n", start, start + room) + 1
+        if not end:  # A line is split only if it does not fit into an empty file.
+            end = start + room if room == max_bytes else start
         parts.append(data[start:end])
         start, room = end, max_bytes
     parts.append(data[start:])
