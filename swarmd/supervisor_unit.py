@@ -88,7 +88,7 @@ class Holder:
         if gate.phase is Phase.STOPPED:
             self._fail(gate.note or "it was stopped")
         if gate.note:
-            _say(f"warning: {gate.note}")
+            _say(f"Warning: {gate.note}")
         self._report()
         notify(READY="1")
 

@@ -22,8 +22,8 @@ from swarmd.cli import supervisord as sv
 from swarmd.cli.containers import clean_up_containers, remove_networks
 from swarmd.cli.node_log import read_log
 from swarmd.cli.node_report import NodeReport
-from swarmd.cli.preflight import warn
 from swarmd.cli.systemd import find_unit, prepare_unit, start_unit
+from swarmd.command_line.warning import warn
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.ipc.shutdown import request_shutdown
 from swarmd.launcher import python_command

@@ -34,6 +34,7 @@ from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.cli.options import environment, node_config, node_options, source_warnings
 from swarmd.cli.systemd import UNIT, find_unit
 from swarmd.cli.time_limits import shutdown_deadline, timeout_option
+from swarmd.command_line.warning import warn
 from swarmd.concurrency import time_limit
 from swarmd.config import NodeConfig
 from swarmd.ctl.output.table import printable_text
@@ -90,7 +91,7 @@ def join(ctx: click.Context, /, force: bool, timeout: float, **values: Any) -> N
             " use --force"
         )
     for warning in source_warnings(ctx):
-        preflight.warn(warning)
+        warn(warning)
     with report_errors():
         settings = JoinSettings.from_config(config)
         saved = preflight.options_to_save(preflight.saved_options(state_dir) | environment(ctx))
@@ -127,7 +128,7 @@ def check_already_joined(config: NodeConfig, *, explicit: bool) -> None:
     )
     if explicit:
         raise click.ClickException(message)
-    preflight.warn(message)
+    warn(message)
 
 
 def _is_other_cluster(config: NodeConfig, member: Identity) -> bool:
@@ -246,8 +247,8 @@ def _check_holdings(state_dir: StateDir, member: Identity, *, force: bool) -> No
             " on this host, but the cluster loses them"
         )
     if found:
-        heading = "Warning: the cluster loses what only this server has"
-        click.echo(printable_text(holdings.describe(heading, found, is_lost=True)), err=True)
+        heading = "the cluster loses what only this server has"
+        warn(printable_text(holdings.describe(heading, found, is_lost=True)))
 
 
 def _demote_if_needed(
@@ -261,10 +262,9 @@ def _demote_if_needed(
     except UnavailableError as error:
         if not force:
             raise UnavailableError(f"{error}. Use --force to leave anyway") from error
-        click.echo(
-            f"Warning: {error}. On another manager, run `swarmctl node demote"
-            f" {member.node_id}`, then `swarmctl node remove`",
-            err=True,
+        warn(
+            f"{error}. On another manager, run `swarmctl node demote"
+            f" {member.node_id}`, then `swarmctl node remove`"
         )
         return member
     return membership(state_dir)
@@ -343,7 +343,7 @@ def _remove_containers(state_dir: StateDir, deadline: float, *, force: bool) -> 
     except UnavailableError as error:
         if not force:
             raise UnavailableError(f"{error}. Try again, or use --force to leave them") from error
-        click.echo(f"Warning: {error}", err=True)
+        warn(str(error))
 
 
 def step_down(state_dir: StateDir, node_id: str, deadline: float, *, force: bool) -> None:

@@ -15,6 +15,7 @@ from swarmd.cli.last_options import FORCE_NEW_CLUSTER, STATE_DIR, flags, last_op
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.options import node_config, node_options, option_name, without_options
 from swarmd.cli.systemd import find_unit
+from swarmd.command_line.warning import warn
 from swarmd.config import NodeConfig, flag_name
 from swarmd.errors import CannotBootError, InvalidArgumentError
 from swarmd.node.listeners import TCP, check_tls
@@ -93,11 +94,6 @@ def check_listeners(config: NodeConfig, report: NodeReport, *, manager: bool) ->
         except CannotBootError as error:
             reason = str(error).replace(f"{host}:0", address)
             raise click.ClickException(f"{reason}. Nothing was changed") from error
-
-
-def warn(message: str) -> None:
-    """Print a warning on standard error."""
-    click.echo(f"Warning: {message}", err=True)
 
 
 def saved_options(state_dir: StateDir) -> dict[str, str]:

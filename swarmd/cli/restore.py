@@ -23,6 +23,7 @@ from swarmd.cli.lifecycle import count_tasks
 from swarmd.cli.membership import membership
 from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.clock import SystemClock
+from swarmd.command_line.warning import warn
 from swarmd.errors import PermissionDeniedError
 from swarmd.node.lock import hold_lock
 from swarmd.rpc.channel import fetch_identity
@@ -139,7 +140,7 @@ def _print_summary(plan: RestorePlan) -> None:
     counts = (f"{kind} {count}" for kind, count in sorted(info.counts.items()) if count)
     click.echo(f"  {', '.join(counts)}")
     for finding in find_inconsistencies(plan.original):
-        click.echo(f"Warning: {finding}", err=True)
+        warn(finding)
 
 
 def _print_uploads(plan: RestorePlan, available: Collection[str]) -> None:
@@ -149,10 +150,9 @@ def _print_uploads(plan: RestorePlan, available: Collection[str]) -> None:
         click.echo(f"{len(needed) - len(missing)} of {counted(len(needed), 'upload')} available")
     for upload in missing:
         if upload.services:
-            click.echo(
-                f"Warning: {upload_copies.title(upload)} is not in the backup: deploy the same"
-                " files again after the restore",
-                err=True,
+            warn(
+                f"{upload_copies.title(upload)} is not in the backup: deploy the same"
+                " files again after the restore"
             )
 
 
@@ -163,10 +163,9 @@ def _warn_about_running_managers(plan: RestorePlan) -> None:
         identities = pool.map(fetch_identity, addresses.values())
     for (node_id, address), identity in zip(addresses.items(), identities, strict=True):
         if identity is not None and identity.node_id == node_id:
-            click.echo(
-                f"Warning: manager {node_id} is still running at {address}, so every task would run"
-                " twice. Stop the old cluster first with `swarmd stop --tasks` on its hosts",
-                err=True,
+            warn(
+                f"manager {node_id} is still running at {address}, so every task would run"
+                " twice. Stop the old cluster first with `swarmd stop --tasks` on its hosts"
             )
 
 

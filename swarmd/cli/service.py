@@ -24,9 +24,9 @@ from swarmd.cli.options import (
     option_name,
     source_warnings,
 )
-from swarmd.cli.preflight import warn
 from swarmd.cli.systemd import find_unit, installed_unit, prepare_unit
 from swarmd.cli.time_limits import shutdown_deadline
+from swarmd.command_line.warning import warn
 from swarmd.config import NodeConfig
 from swarmd.errors import ExitStatus
 from swarmd.ipc.messages import MANAGER
@@ -84,7 +84,7 @@ def _check_boot(state_dir: StateDir) -> None:
         return
     unit = prepare_unit(state_dir)
     if (unit is None or unit.is_personal) and (warning := boot_advice.personal_warning()):
-        click.echo(warning, err=True)
+        warn(warning)
 
 
 def _prepare_state_dir(config: NodeConfig, join: JoinSettings | None) -> None:

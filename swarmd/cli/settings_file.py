@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import click
 
+from swarmd.command_line.warning import warn
 from swarmd.config import NodeConfig
 from swarmd.errors import ExitStatus
 from swarmd.text import NotTextError, decode
@@ -32,7 +33,7 @@ def load(path: Path, ctx: click.Context, *, is_lenient: bool) -> dict[str, Any]:
         problem = f"no option is named {', '.join(map(repr, unknown))}"
         if not is_lenient:
             raise SettingsFileError(path, problem)
-        click.echo(f"Warning: {path}: {problem}", err=True)
+        warn(f"{path}: {problem}")
     return check(path, ctx, settings)
 
 

@@ -31,6 +31,7 @@ from swarmd.cli.node_report import NodeReport
 from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.cli.systemd import UnitConfig, find_unit
 from swarmd.cli.time_limits import NO_TIMEOUT
+from swarmd.command_line.warning import format_warning, warn
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.launcher import python_command
 from swarmd.state import supervisord_files, supervisords
@@ -146,7 +147,7 @@ def leave(state_dir: Path, **_: object) -> None:
         try:
             click.echo(leaving.restore(moved, directory))
         except (OSError, SwarmError) as error:
-            click.echo(f"warning: start supervisord for {moved.settings.file}: {error}", err=True)
+            warn(f"start supervisord for {moved.settings.file}: {error}")
 
 
 @unit.command()
@@ -216,7 +217,7 @@ def _wait_started(
         if report.ready or report.locked or report.is_blocked or time.monotonic() > deadline:
             click.echo(f"swarmd is {report.summary}")
             for warning in report.warnings:
-                click.echo(f"Warning: {warning}")
+                click.echo(format_warning(warning))
             break
         if failure := lifecycle.start_failure(supervisord, state_dir):
             return None if failure.stopped_by_user else failure

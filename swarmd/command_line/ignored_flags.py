@@ -5,6 +5,8 @@ from typing import Final
 import click
 from click.core import ParameterSource
 
+from swarmd.command_line.warning import warn
+
 _OVERRIDES: Final = (
     # (command, or None for all commands; flag; the flags that it makes ineffective)
     (None, "--detach", ("--timeout",)),
@@ -39,5 +41,5 @@ def warn_and_reset(ctx: click.Context) -> None:
             continue
         for flag in overridden:
             if param := passed.pop(flag, None):
-                click.echo(f"Warning: {flag} has no effect with {overriding}", err=True)
+                warn(f"{flag} has no effect with {overriding}")
                 ctx.params[param.name] = param.to_info_dict()["default"]

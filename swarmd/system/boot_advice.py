@@ -20,9 +20,7 @@ def personal_warning() -> str:
     state_dir = Path(locations.personal().state_dir)
     if personal_unit.starts_at_boot() or is_in_crontab(state_dir):
         return ""
-    return (
-        f"Warning: your programs will not return after a reboot, until you run:\n  {fix(state_dir)}"
-    )
+    return f"your programs will not return after a reboot, until you run:\n  {fix(state_dir)}"
 
 
 def fix(state_dir: Path) -> str:

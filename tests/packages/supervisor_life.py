@@ -94,7 +94,7 @@ def servers(cloud):
     on_both(servers, lambda server: server.check("apt update; apt install supervisor logrotate"))
     on_both(servers, lambda server: server.check(f"bash /srv/provision; {SETTLED}"))
     moved.check("apt install /srv/dist/swarmd_*.deb; swarmd start")
-    assert "warning" not in moved.check(MOVE)
+    assert "warning" not in moved.check(MOVE).lower()
     for server in (plain, moved):
         server.check(f"{SETTLED}; : >/srv/events")
     return servers

@@ -84,7 +84,7 @@ def test_failed_move_restores_the_unit(server):
 
 def test_one_command_moves_the_server(server):
     output = server.check(MOVE)
-    assert "warning" not in output
+    assert "warning" not in output.lower()
     assert server.check(UNITS).split() == ["active", "enabled", "enabled"]
     server.check(DAILY)
     server.wait(ALL_RUNNING, 60)

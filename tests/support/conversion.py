@@ -82,7 +82,7 @@ class Workspace:
         lines = result.stderr.replace(f"{self.root}/", "").splitlines()
         if result.exit_code:
             raise ValueError("\n".join(lines))
-        warnings = [line.partition(": ")[2] for line in lines if line.startswith("warning: ")]
+        warnings = [line.partition(": ")[2] for line in lines if line.startswith("Warning: ")]
         assert schema_errors(result.stdout) == []
         return Conversion(result.stdout, warnings)
 

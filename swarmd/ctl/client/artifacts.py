@@ -17,6 +17,7 @@ from swarmd.api.releases import artifacts
 from swarmd.api.releases.artifact_sources import UPLOAD, Source, parse_directory
 from swarmd.api.settings import option_support, options
 from swarmd.artifacts import limits
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import CALL_TIMEOUT_SECONDS, Control
 from swarmd.ctl.client.image_digests import SpecChange
 from swarmd.ctl.client.references import add_references
@@ -118,10 +119,7 @@ async def _pin(
 
 
 def _warn(source: Source, text: str) -> None:
-    click.echo(
-        printable(f"Warning: artifact {masking.hide_credentials(source.location)}: {text}"),
-        err=True,
-    )
+    warn(printable(f"artifact {masking.hide_credentials(source.location)}: {text}"))
 
 
 async def _resolve(control: Control, source: Source, secret_id: str) -> str:

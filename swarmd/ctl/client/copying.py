@@ -4,9 +4,8 @@ import asyncio
 import os
 from typing import Final
 
-import click
-
 from swarmd.api.runtime import exec_requests
+from swarmd.command_line.warning import warn
 from swarmd.concurrency import OwnedTasks
 from swarmd.ctl.output.table import printable_text
 from swarmd.errors import SwarmError
@@ -81,4 +80,4 @@ class Transfer:
 
 
 def _warn(message: str) -> None:
-    click.echo(f"Warning: {printable_text(message)}", err=True)
+    warn(printable_text(message))

@@ -10,10 +10,9 @@ import threading
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-import click
-
 from swarmd import api, registry_login
 from swarmd.api.runtime import images
+from swarmd.command_line.warning import warn
 from swarmd.concurrency import OwnedTasks, run_in_daemon_thread
 from swarmd.errors import SwarmError
 
@@ -48,7 +47,7 @@ async def pin_images(changes: Iterable[SpecChange]) -> None:
         for spec, current in unpinned
     ]
     for warning in dict.fromkeys(filter(None, warnings)):
-        click.echo(f"Warning: {warning}", err=True)
+        warn(warning)
 
 
 def _needs_pinning(image: str) -> bool:

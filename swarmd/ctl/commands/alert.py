@@ -8,6 +8,7 @@ import click
 from swarmd.api.display.words import counted
 from swarmd.api.protos.alerts_pb2 import ListAlertsRequest, TestAlertRequest
 from swarmd.command_line.click_extensions import AliasedGroup
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.older_releases import call_or_explain
 from swarmd.ctl.output.formats import list_format_option, show_list
@@ -44,7 +45,7 @@ async def ls(control: Control, output_format: str) -> None:
     for target in response.targets:
         if target.error:
             problem = f"{printable_text(target.error)} ({counted(target.queued, 'alert')} queued)"
-            click.echo(f"Warning: the {target.name} failed: {problem}", err=True)
+            warn(f"the {target.name} failed: {problem}")
 
 
 @alert.command("test")

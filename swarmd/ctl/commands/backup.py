@@ -16,6 +16,7 @@ from swarmd.api.protos.artifacts_pb2 import ReadUploadRequest, UploadStatus
 from swarmd.api.protos.backup_pb2 import BackupInfo, BackupPart, TakeBackupRequest, UploadChunk
 from swarmd.api.releases import upload_copies
 from swarmd.command_line.click_extensions import SwarmCommand
+from swarmd.command_line.warning import warn
 from swarmd.concurrency import time_limit
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.output.table import printable
@@ -155,10 +156,9 @@ def _report_omitted(source: _Source) -> int:
         uploads = counted(len(needed), "upload")
         click.echo(f"The backup omits {uploads}: see --include-uploads", err=True)
     for upload in source.omitted:
-        click.echo(
-            f"Warning: the backup lacks {printable(upload_copies.title(upload))}, which no"
-            " reachable manager can send: see `swarmctl upload ls`",
-            err=True,
+        warn(
+            f"the backup lacks {printable(upload_copies.title(upload))}, which no"
+            " reachable manager can send: see `swarmctl upload ls`"
         )
     return int(any(upload.services for upload in source.omitted))
 

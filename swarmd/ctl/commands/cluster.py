@@ -13,6 +13,7 @@ from swarmd.api.protos.settings_pb2 import GetSettingsRequest, UpdateSettingsReq
 from swarmd.api.settings import cluster_settings, kinds
 from swarmd.api.settings.cluster_settings import DEFINITIONS
 from swarmd.command_line.click_extensions import AliasedGroup
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
 from swarmd.ctl.output.formats import (
@@ -198,7 +199,7 @@ def parse_external_ca(text: str) -> api.ExternalCA:
         )
     url, path = parts.pop("url"), parts.pop("cacert", None)
     for key in parts:
-        click.echo(f"Warning: --external-ca: unknown option {key} is ignored", err=True)
+        warn(f"--external-ca: unknown option {key} is ignored")
     certificate = b"" if path is None else read_pem(Path(path))
     return api.ExternalCA(url=url, options=parts, ca_cert=certificate)
 

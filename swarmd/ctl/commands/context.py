@@ -11,6 +11,7 @@ import click
 
 from swarmd import locations
 from swarmd.command_line.click_extensions import AliasedGroup
+from swarmd.command_line.warning import warn
 from swarmd.config import ENGINE_API_SOCKET
 from swarmd.ctl.client.connection import with_settings
 from swarmd.ctl.output.formats import list_format_option, show_list
@@ -142,7 +143,7 @@ def use(_: Settings, name: str) -> None:
     click.echo(name)
     if selector:
         override = f"--{selector} or SWARM_{selector.upper()}"
-        click.echo(f"Warning: {override} is set, and overrides the current context", err=True)
+        warn(f"{override} is set, and overrides the current context")
 
 
 @context.command()

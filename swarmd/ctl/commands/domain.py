@@ -10,11 +10,12 @@ from swarmd.api.display.domains import awaits_retry, display_issuer
 from swarmd.api.networking import domain_names
 from swarmd.api.protos.proxy_pb2 import DomainStatus, RenewDomainRequest
 from swarmd.command_line.click_extensions import AliasedGroup
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.domains import list_domains, wait_for_domains
 from swarmd.ctl.client.older_releases import call_or_explain
 from swarmd.ctl.output.formats import list_format_option, show_list
-from swarmd.ctl.output.render import echo_wrapped, format_duration
+from swarmd.ctl.output.render import echo_wrapped, format_duration, warn_wrapped
 from swarmd.ctl.output.table import printable_text
 from swarmd.errors import NotFoundError
 
@@ -50,7 +51,7 @@ async def ls(control: Control, output_format: str) -> None:
         default_columns=("Domain", "Service", "Issuer", "Expires", "Error"),
     )
     for problem in () if response.domains else response.problems:
-        click.echo(f"Warning: {printable_text(problem)}", err=True)
+        warn(printable_text(problem))
 
 
 @domain.command(examples="swarmctl domain renew shop.example.com")
@@ -79,7 +80,7 @@ async def renew(control: Control, name: str) -> int:
         )
         return 1
     for problem in (*problems, *status.errors):
-        echo_wrapped(problem, "Warning: ", err=True)
+        warn_wrapped(problem)
     expiry = time.strftime("%Y-%m-%d %H:%M", time.localtime(status.expires_at))
     click.echo(f"Renewed {name} with a new key, valid until {expiry}")
     return 0

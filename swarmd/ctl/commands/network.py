@@ -13,6 +13,7 @@ from swarmd.api.networking import addresses, network_addresses
 from swarmd.api.settings import service_warnings
 from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.command_line.click_extensions import AliasedGroup, LazyCommand
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
 from swarmd.ctl.completion import name_arguments
@@ -126,7 +127,7 @@ async def create(
     response = await control.api.CreateNetwork(api.CreateNetworkRequest(spec=spec))
     click.echo(response.network.id)
     for warning in service_warnings.of_network(response.network):
-        click.echo(f"Warning: {warning}", err=True)
+        warn(warning)
 
 
 def _find_subnet_config(spec: api.NetworkSpec, address: str) -> api.IPAMConfig:

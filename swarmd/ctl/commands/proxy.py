@@ -11,6 +11,7 @@ from swarmd.api.networking import domain_names, proxy_settings
 from swarmd.api.protos.proxy_pb2 import GetProxyRequest, GetProxyResponse, ProxySettings
 from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.command_line.click_extensions import AliasedGroup
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.domains import UNSUPPORTED, list_domains
 from swarmd.ctl.client.older_releases import call_or_explain
@@ -148,7 +149,7 @@ async def include(control: Control, file: BinaryIO | None, domain: str | None) -
         status.name == name for status in (await list_domains(control)).domains
     )
     if not (is_served and any(not node.error for node in nodes)):
-        click.echo("Warning: the file is not checked until a node serves its domain", err=True)
+        warn("the file is not checked until a node serves its domain")
 
 
 @proxy.command(examples="swarmctl proxy ca > swarmd-local.crt")

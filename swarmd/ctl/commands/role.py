@@ -19,6 +19,7 @@ from swarmd.api.protos.access_pb2 import (
 from swarmd.api.settings import kinds
 from swarmd.api.sizes import read_size
 from swarmd.command_line.click_extensions import AliasedGroup, SwarmCommand
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.older_releases import call_or_explain
 from swarmd.ctl.client.resolve import list_all
@@ -338,4 +339,4 @@ def _report(verb: str, preposition: str, response: Any) -> None:
 
 def _warn(response: Any) -> None:
     for warning in response.warnings:
-        click.echo(f"Warning: {printable_text(warning)}", err=True)
+        warn(printable_text(warning))

@@ -10,6 +10,7 @@ from swarmd.api import tasks as task_helpers
 from swarmd.api.nodes import is_down, is_foreign
 from swarmd.api.protos.stats_pb2 import StatsRequest, TaskStats
 from swarmd.command_line.click_extensions import SwarmCommand
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks, resolve
 from swarmd.ctl.output.formats import list_format_option, show_list
@@ -87,7 +88,7 @@ async def stats(control: Control, names: tuple[str, ...], **flags: Any) -> int:
             states.print_notes(await states.get_states(control, request.service_ids))
         errors = sorted(set(map(str, result.errors.values())))
         for error in [*errors, *oom_lines(tasks, result.tasks)][:_MAX_WARNINGS]:
-            click.echo(f"Warning: {printable_text(error)}", err=True)
+            warn(printable_text(error))
         if not flags["watch"]:
             engines = (node.id for node in members if is_foreign(node) and not is_down(node))
             return int(bool(result.errors.keys() - set(() if targets or node_ids else engines)))

@@ -8,6 +8,7 @@ import click
 from swarmd import api
 from swarmd.api import volumes
 from swarmd.command_line.click_extensions import AliasedGroup
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, list_all, resolve
 from swarmd.ctl.client.secret_versions import resolve_version
@@ -178,7 +179,7 @@ async def update(
         request.spec.availability = volumes.AVAILABILITIES[availability]
     for key in label_rm:
         if request.spec.annotations.labels.pop(key, None) is None:
-            click.echo(f"Warning: volume {name} has no label {key!r}", err=True)
+            warn(f"volume {name} has no label {key!r}")
     request.spec.annotations.labels.update(parse_options(label_add))
     await update_object(control.call, volume, request)
     click.echo(volume.spec.annotations.name)

@@ -18,7 +18,7 @@ from swarmd.ctl.json_messages import (
     StartDeploymentResponse,
 )
 from swarmd.ctl.output import words
-from swarmd.ctl.output.render import echo_wrapped
+from swarmd.ctl.output.render import echo_wrapped, warn_wrapped
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 
 _PAST: Final = {"start": "Started", "stop": "Stopped", "restart": "Restarted", "change": "Changed"}
@@ -103,7 +103,7 @@ class Operation:
 
     def report(self, deployment: Deployment, *, shows_output: bool = False) -> ExitStatus:
         for warning in deployment.warnings:
-            echo_wrapped(warning, "Warning: ", err=True)
+            warn_wrapped(warning)
         if deployment.state != "SUCCEEDED":
             self._report_failure(deployment)
             return ExitStatus.FAILED

@@ -11,6 +11,7 @@ from click.core import ParameterSource
 from swarmd import locations
 from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
+from swarmd.command_line.warning import warn
 from swarmd.ctl.daily.following import Operation
 from swarmd.ctl.json_client import Manager, connect, names_argument, reporting_errors
 from swarmd.ctl.json_messages import (
@@ -193,7 +194,7 @@ def _warn_about_boot(settings: Settings) -> None:
         from swarmd.system import boot_advice  # noqa: PLC0415 - not needed with a system node
 
         if warning := boot_advice.personal_warning():
-            click.echo(warning, err=True)
+            warn(warning)
 
 
 def _find(manager: Manager, verb: str, names: Sequence[str]) -> GetTargetsResponse:

@@ -18,7 +18,7 @@ import click
 
 from swarmd.api.protos.revisions_pb2 import FileChoices
 from swarmd.ctl.output import words
-from swarmd.ctl.output.render import echo_wrapped
+from swarmd.ctl.output.render import echo_wrapped, warn_wrapped
 from swarmd.ctl.stacks import file_effects
 from swarmd.ctl.stacks.sources import Sources
 from swarmd.errors import FailedPreconditionError, SwarmError
@@ -45,9 +45,9 @@ def warn_about_settings(sources: Sources, stack: str, *, has_files: bool, has_na
     with contextlib.suppress(SwarmError):
         variables = with_all(sources, finds_override=False).context().environment
         if not has_files and variables.get("COMPOSE_FILE"):
-            _warn("COMPOSE_FILE is ignored: name those files in the command")
+            warn_wrapped("COMPOSE_FILE is ignored: name those files in the command")
         if not has_name and (variables.get("COMPOSE_PROJECT_NAME") or stack) != stack:
-            _warn(f"COMPOSE_PROJECT_NAME is ignored, and the stack is {stack}: use --name")
+            warn_wrapped(f"COMPOSE_PROJECT_NAME is ignored, and the stack is {stack}: use --name")
 
 
 class Chooser:
@@ -99,7 +99,7 @@ class Chooser:
             if self._remembers and len(named) == 1:
                 self._store("override", named)
         elif earlier:
-            _warn(f"{earlier[0]} is not read, although {self._stack} was deployed with it")
+            warn_wrapped(f"{earlier[0]} is not read, although {self._stack} was deployed with it")
             if self._remembers:
                 self._store("override", [])
         return sources
@@ -136,7 +136,7 @@ class Chooser:
             return False
         is_dropped = Path(path).name in self.choices.last_read  # a script has deployed with it
         if not (self._remembers and (self._is_new or is_dropped)):
-            _warn(f"{path} is not read, although it {effect}. To use it, {how}")
+            warn_wrapped(f"{path} is not read, although it {effect}. To use it, {how}")
             return False
         echo_wrapped(f"{path} {effect}.", err=True)
         is_used = _confirm(f"Use it for {self._stack}, now and in later deployments?")
@@ -153,10 +153,6 @@ def _confirm(question: str) -> bool:
         return click.confirm(question, default=None, err=True)
     finally:
         signal.signal(signal.SIGINT, handler)
-
-
-def _warn(text: str) -> None:
-    echo_wrapped(text, "warning: ", err=True)
 
 
 def _beside(sources: Sources, name: str) -> str:

@@ -21,7 +21,7 @@ from swarmd.ctl.commands.service.flags.service_mode import set_mode
 from swarmd.ctl.commands.service.flags.service_spec import merge
 from swarmd.ctl.daily import new_program, shell_path
 from swarmd.ctl.json_messages import Fields
-from swarmd.ctl.output.render import echo_wrapped
+from swarmd.ctl.output.render import echo_wrapped, warn_wrapped
 from swarmd.ctl.settings import Settings
 from swarmd.ctl.stacks import file_variables
 from swarmd.ctl.values import flatten
@@ -88,7 +88,7 @@ class StartFlags:
                 key: new_program.literal(text) for key, text in found.values.items()
             }
             for warning in found.warnings:
-                echo_wrapped(warning, "Warning: ", err=True)
+                warn_wrapped(warning)
         if "schedule" in flags and "schedule_timezone" not in flags and time.localtime().tm_gmtoff:
             note = "a new schedule is in UTC, unless you add --schedule-timezone"
             echo_wrapped(note, "Note: ", err=True)
@@ -118,7 +118,7 @@ class StartFlags:
         with reporting_call_errors():
             asyncio.run(_resolve(settings, spec, None if is_new else base, flags))
         for warning in service_warnings.of_spec(spec):
-            echo_wrapped(warning, "Warning: ", err=True)
+            warn_wrapped(warning)
         return json_format.MessageToDict(spec, preserving_proto_field_name=True)
 
     def _with_variables(self, fields: Fields) -> Fields:

@@ -20,7 +20,7 @@ from swarmd.ctl.json_messages import (
     Target,
 )
 from swarmd.ctl.output import words
-from swarmd.ctl.output.render import echo_wrapped
+from swarmd.ctl.output.render import echo_wrapped, warn_wrapped
 from swarmd.ctl.output.table import printable_text
 from swarmd.ctl.settings import current_settings
 from swarmd.errors import ExitStatus, UnavailableError
@@ -152,7 +152,7 @@ class Answer:
         if self.warnings:
             click.echo()
         for warning in dict.fromkeys(self.warnings):
-            echo_wrapped(warning, "Warning: ")
+            warn_wrapped(warning, err=False)
 
 
 def ask(manager: Manager, names: Sequence[str], node_id: str = "") -> Answer:

@@ -16,6 +16,7 @@ import click
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.runtime import task_logs
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.reconnection import wait_for_manager
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
@@ -202,7 +203,7 @@ async def _warn_about_down_nodes(
     node_ids = {task.node_id for task in tasks if task.desired_state <= api.TaskState.RUNNING}
     for node in await list_all(control, "node"):
         if node.id in node_ids and node.status.state == api.NodeStatus.State.DOWN:
-            click.echo(f"Warning: node {display_name(node)} ({node.id}) is down", err=True)
+            warn(f"node {display_name(node)} ({node.id}) is down")
 
 
 async def _note_down_nodes(control: Control) -> None:

@@ -3,10 +3,9 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
-import click
-
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackRevision
 from swarmd.api.releases.spec_diff import Difference, describe
+from swarmd.command_line.warning import warn
 from swarmd.ctl.output.formats import show_list
 from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable
@@ -60,7 +59,7 @@ def print_warnings(problems: Mapping[int, str], warning: str) -> None:
     """Print the reasons why revisions cannot be restored or are not recorded."""
     lines = [f"revision {key} cannot be restored: {problems[key]}" for key in sorted(problems)]
     for line in filter(None, (*lines, warning)):
-        click.echo(f"Warning: {printable(line)}", err=True)
+        warn(printable(line))
 
 
 def _describe_outcome(revision: Revision | StackRevision) -> str:

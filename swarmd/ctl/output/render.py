@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from swarmd.command_line.warning import WARNING_PREFIX
 from swarmd.ctl.output.table import (
     Colored,
     Notes,
@@ -136,6 +137,11 @@ def _truncate(text: str, width: int) -> str:
 def echo_wrapped(text: str, prefix: str = "", *, err: bool = False) -> None:
     """Print the lines of `wrap_text`."""
     click.echo("\n".join(wrap_text(text, prefix)), err=err)
+
+
+def warn_wrapped(text: str, *, err: bool = True) -> None:
+    """Print a warning that is escaped, and wrapped on a terminal."""
+    echo_wrapped(text, WARNING_PREFIX, err=err)
 
 
 def echo_lines(*lines: str) -> None:

@@ -13,9 +13,8 @@ from pathlib import Path
 from random import SystemRandom
 from typing import Final, Self
 
-import click
-
 from swarmd.backoff import Backoff
+from swarmd.command_line.warning import warn
 from swarmd.ctl.output.table import printable_text
 from swarmd.ctl.remote.dial_stdio import copy, send_all
 from swarmd.ctl.remote.hosts import Host
@@ -117,7 +116,7 @@ class Relay:
                 errors.append(f"{host.label}: {error}")
                 continue
             for text in () if self._batch_seconds else errors:
-                click.echo(printable_text(f"Warning: skipped {text}"), err=True)
+                warn(printable_text(f"skipped {text}"))
             return session, address
         heading = ["no manager is available"] if len(errors) != 1 else []
         raise UnavailableError("\n  ".join((*heading, *errors)))

@@ -5,10 +5,9 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Final
 
-import click
-
 from swarmd import api
 from swarmd.api.releases.verdicts import Progress
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.advice import explain_wait, list_node_problems
@@ -26,7 +25,7 @@ async def warn_of_node_problems(control: Control, service_ids: Collection[str]) 
     """Print the failures that can affect services even if their tasks are running."""
     problems = await list_node_problems(control, service_ids)
     for line in problems + await list_separations(control, service_ids):
-        click.echo(f"Warning: {printable(line)}", err=True)
+        warn(printable(line))
 
 
 @dataclass(slots=True)

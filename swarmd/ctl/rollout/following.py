@@ -14,6 +14,7 @@ from swarmd.api.jobs import runs
 from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.releases import deployments
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.deployments import (
     NO_LIMIT_SECONDS,
@@ -51,10 +52,7 @@ async def run_deployment(
     except UnsupportedError as error:
         if options.is_json:
             raise UnsupportedError(f"cannot use --format json: {error}") from error
-        click.echo(
-            printable(f"warning: this command takes no lock and must not be interrupted: {error}"),
-            err=True,
-        )
+        warn(printable(f"this command takes no lock and must not be interrupted: {error}"))
         return await fallback()
     return await follow(control, deployment, options)
 

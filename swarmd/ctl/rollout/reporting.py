@@ -9,6 +9,7 @@ import click
 from swarmd.api import times
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import deployments
+from swarmd.command_line.warning import WARNING_PREFIX, format_warning
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped, to_json
 from swarmd.ctl.output.table import printable
@@ -44,8 +45,8 @@ _SUCCESSES: Final = {
 }
 
 
-def _warn(line: str) -> None:
-    prefix = next((text for text in ("  | ", "Warning: ") if line.startswith(text)), "")
+def _echo_error(line: str) -> None:
+    prefix = next((text for text in ("  | ", WARNING_PREFIX) if line.startswith(text)), "")
     echo_wrapped(line.removeprefix(prefix), prefix, err=True)
 
 
@@ -68,13 +69,13 @@ class Log:
         for event in _events(deployment, is_daily=self._options.is_daily):
             if event not in self._printed:
                 self._printed.add(event)
-                (self._options.report if event.is_change else _warn)(event.line)
+                (self._options.report if event.is_change else _echo_error)(event.line)
                 for line in self._options.differences.get(event.service, ()):
                     self._options.remark(line.strip(), "  ")
 
 
 def _events(deployment: Deployment, *, is_daily: bool) -> Iterator[_Event]:
-    yield from (_Event(f"Warning: {warning}") for warning in deployment.warnings)
+    yield from (_Event(format_warning(warning)) for warning in deployment.warnings)
     for name in deployment.new_data:
         yield _Event(f"Creating empty data directory {name}", is_change=True)
     if deployment.created_id:
@@ -155,9 +156,9 @@ def show_outcome(deployment: Deployment, options: Options) -> None:
         outcome = _describe_outcome(deployment)
         if deployment.state != Deployment.ROLLED_BACK:
             outcome += f": see `{words.command(f'status {deployment.subject}')}`"
-        _warn(outcome)
+        _echo_error(outcome)
     else:
-        _warn(_describe_outcome(deployment))
+        _echo_error(_describe_outcome(deployment))
         commands = recovery_commands(deployment)
         width = max(map(len, commands), default=0)
         for command, purpose in commands.items():

@@ -16,6 +16,7 @@ from swarmd.api.releases import deployments, revisions
 from swarmd.api.releases.payload_versions import superseded_warnings
 from swarmd.api.releases.reports import summarize
 from swarmd.api.releases.verdicts import Progress
+from swarmd.command_line.warning import format_warning
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.reconnection import optional
 from swarmd.ctl.client.resolve import list_all
@@ -50,7 +51,7 @@ async def follow(control: Control, operation: Deployment, options: Options, done
     changed, stops = [service for service, _ in results.values()], UncleanStops(control, ())
     await stops.wait_for_requests(changed)
     stops.warn()
-    _print(f"Warning: {warning}" for warning in operation.warnings)
+    _print(map(format_warning, operation.warnings))
     has_succeeded = operation.state == Deployment.SUCCEEDED
     if result := _describe_run(operation, changed):
         _print([result])
@@ -82,7 +83,7 @@ async def show_notes(control: Control, changed: list[api.Service]) -> None:
         if is_automatic and service.spec.task.container.secrets:
             with optional():
                 secrets = await list_all(control, "secret")
-                _print(f"Warning: {warning}" for warning in superseded_warnings(service, secrets))
+                _print(map(format_warning, superseded_warnings(service, secrets)))
     await warn_of_node_problems(control, [service.id for service in changed])
 
 

@@ -7,6 +7,7 @@ import click
 
 from swarmd.api.protos.maintenance_pb2 import TransferRequest, TransferResponse
 from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client import maintenance
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache
@@ -34,5 +35,5 @@ async def start(control: Control, request: TransferRequest) -> TransferResponse:
         summary = "nothing was changed. Resolve these risks, or accept them with --force:"
         raise FailedPreconditionError("\n  ".join([summary, *risks]))
     for risk in risks:
-        click.echo(f"Warning: {risk}", err=True)
+        warn(risk)
     return response

@@ -14,6 +14,7 @@ from swarmd.api.display import unclean_stops
 from swarmd.api.display.words import counted
 from swarmd.api.enums import ANY_ACTION
 from swarmd.api.networking import domains
+from swarmd.command_line.warning import warn
 from swarmd.concurrency import background, time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_tasks
@@ -69,7 +70,7 @@ class UncleanStops:
 
     def warn(self) -> None:
         for warning in self._stops.warnings():
-            click.echo(printable(f"Warning: {warning}"), err=True)
+            warn(printable(warning))
 
     async def _watch(self) -> None:
         if not self._request.entries:

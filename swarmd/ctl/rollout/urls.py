@@ -12,6 +12,7 @@ from swarmd import api
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.proxy_pb2 import DomainStatus
 from swarmd.api.settings import options
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.domains import wait_for_domains
 from swarmd.ctl.output.render import echo_wrapped
@@ -54,8 +55,8 @@ def _show(status: DomainStatus, problems: list[str], *, quiet: bool) -> None:
             click.echo(printable(f"Serving {url}{target}"), err=True)
         return
     state = "has a problem" if causes else "is not ready on every node yet"
-    verdict = f"Warning: {url} {state if is_valid else 'has no valid certificate yet'}"
-    click.echo(printable(verdict), err=True)
+    verdict = f"{url} {state if is_valid else 'has no valid certificate yet'}"
+    warn(printable(verdict))
     for cause in causes or ["still in progress: see `swarmctl domain ls`"]:
         echo_wrapped(cause, "  ", err=True)
     if status.failures and status.errors:

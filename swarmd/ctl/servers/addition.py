@@ -13,7 +13,7 @@ from swarmd import api
 from swarmd.api import nodes
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, resolve
-from swarmd.ctl.output.render import wrap_text
+from swarmd.ctl.output.render import warn_wrapped
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.remote.hosts import Host
 from swarmd.ctl.remote.shell import Shell
@@ -81,10 +81,12 @@ class Addition:
             )
         version = package.version if package else server.version
         if server.identity and server.version not in ("", version):
-            warn(f"{server.hostname} keeps swarmd {server.version}: this command upgrades no node")
+            warn_wrapped(
+                f"{server.hostname} keeps swarmd {server.version}: this command upgrades no node"
+            )
             return None
         if others := admission.other_versions(version, members):
-            warn(
+            warn_wrapped(
                 f"this is swarmd {version}, but a manager runs {others[0]}: only adjacent versions"
                 " work together, so upgrade the older nodes"
             )
@@ -177,10 +179,6 @@ class Addition:
     def _announce(self, step: str) -> None:
         self.has_changed = True
         click.echo(printable(step), err=True)
-
-
-def warn(text: str, prefix: str = "Warning: ") -> None:
-    click.echo("\n".join(wrap_text(text, prefix)), err=True)
 
 
 def _is_reachable(node: api.Node) -> bool:

@@ -9,8 +9,6 @@ import hashlib
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-import click
-
 from swarmd import api
 from swarmd.api import grants, networks
 from swarmd.api.labels import VERSION_OF
@@ -23,6 +21,7 @@ from swarmd.api.releases.equivalence import keep_stored_form
 from swarmd.api.releases.payload_versions import base_name, next_version
 from swarmd.api.runtime import confinement, replica_data, secret_env
 from swarmd.api.settings import option_support, service_warnings
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.artifacts import pin_artifacts
 from swarmd.ctl.client.connection import Control
@@ -197,7 +196,7 @@ async def _update_payload(
 
 
 async def plan_payloads(
-    control: Control, kind: str, stack: Stack, *, warn: bool = True
+    control: Control, kind: str, stack: Stack, *, warns: bool = True
 ) -> dict[str, Any]:
     """Return the specs of the secrets or configs that a deployment would create, by base name."""
     specs: Mapping[str, Any] = getattr(stack, f"{kind}s")
@@ -206,25 +205,25 @@ async def plan_payloads(
     for name, spec in specs.items():
         if name not in latest:
             planned[name] = spec
-        elif not await _has_data(control, latest[name], spec.data, warn=warn):
+        elif not await _has_data(control, latest[name], spec.data, warns=warns):
             taken = map(display_name, await list_all(control, kind))
             planned[name] = next_version(spec, latest[name], taken)
     return planned
 
 
 async def _has_data(
-    control: Control, current: api.Secret | api.Config, data: bytes, *, warn: bool
+    control: Control, current: api.Secret | api.Config, data: bytes, *, warns: bool
 ) -> bool:
     if isinstance(current, api.Config):
         return current.spec.data == data
     request = GetSecretMatchRequest(secret_id=current.id, sha256=hashlib.sha256(data).digest())
     return bool(
         (await call_releases(control, "GetSecretMatch", request)).matches
-    ) or await keeps_secret(control, current, data, warn=warn)
+    ) or await keeps_secret(control, current, data, warns=warns)
 
 
 async def keeps_secret(
-    control: Control, current: api.Secret, data: bytes, *, warn: bool = True
+    control: Control, current: api.Secret, data: bytes, *, warns: bool = True
 ) -> bool:
     """Return whether a file's changed data is stale. Warn if an earlier version had that data."""
     if VERSION_OF not in current.spec.annotations.labels:
@@ -240,9 +239,8 @@ async def keeps_secret(
             f"the stack keeps {current.spec.annotations.name}: update the file, or return to its"
             f" value with `swarmctl secret update {name} FILE`"
         )
-    if match.superseded and warn:
-        text = f"warning: the file of secret {name} has a superseded value, so {effect}"
-        click.echo(printable(text), err=True)
+    if match.superseded and warns:
+        warn(printable(f"the file of secret {name} has a superseded value, so {effect}"))
     return bool(match.retired)
 
 

@@ -12,6 +12,7 @@ from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.releases import revisions, spec_diff
 from swarmd.api.runtime import secret_env
 from swarmd.api.settings import options
+from swarmd.command_line.warning import format_warning
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import display_name, list_all, list_stack_objects, list_tasks
@@ -44,7 +45,7 @@ async def describe_deployment(
     service_ids = [service.id for service in existing.values()]
     all_tasks = await list_tasks(control, service_ids=service_ids) if existing else []
     desired, notes = manual_changes.merge(desired, existing, all_tasks)
-    lines += (f"Warning: {note}" for note in notes)
+    lines += (format_warning(note) for note in notes)
     changed = [
         spec
         for name, spec in desired.items()
@@ -83,13 +84,14 @@ async def describe_deployment(
                 *_diff(current.spec, spec, network_names, stack),
             ]
             lines += (f"  {effect}" for effect in _describe_effects(current, spec, replaced))
-            lines += sorted(
-                f"  Warning: {_task_name(name, task, {})}: {preview.data_notices[task.id]}"
+            notices = sorted(
+                format_warning(f"{_task_name(name, task, {})}: {preview.data_notices[task.id]}")
                 for task in all_tasks
                 if task.id in preview.data_notices and task.service_id == current.id
             )
+            lines += (f"  {notice}" for notice in notices)
     lines += (f"Would create empty data directory {name}" for name in preview.new_data)
-    return lines + [f"Warning: {warning}" for warning in preview.warnings]
+    return lines + [format_warning(warning) for warning in preview.warnings]
 
 
 async def list_differences(

@@ -84,7 +84,7 @@ async def _describe(
     request.networks.extend(spec for name, spec in stack.networks.items() if name not in own)
     for kind in deploy.PAYLOAD_KINDS:
         message: Any = api.Secret if kind == "secret" else api.Config
-        for name, spec in (await deploy.plan_payloads(control, kind, stack, warn=False)).items():
+        for name, spec in (await deploy.plan_payloads(control, kind, stack, warns=False)).items():
             objects[kind][name] = message(spec=spec)
             getattr(request, f"{kind}s").add().CopyFrom(spec)
             getattr(request, f"{kind}s")[-1].ClearField("data")

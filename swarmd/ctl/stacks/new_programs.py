@@ -2,8 +2,6 @@
 
 from collections.abc import Sequence
 
-import click
-
 from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.display import host_defaults
@@ -11,6 +9,7 @@ from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.programs_pb2 import GetTargetsRequest
 from swarmd.api.runtime import images
 from swarmd.api.scheduling.engines import EngineKind
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_named, list_stack_objects
 from swarmd.ctl.compose.stack import Stack
@@ -38,12 +37,11 @@ async def check(
         )
         if waits:
             raise FailedPreconditionError(problem)
-        click.echo(f"warning: {problem}", err=True)
+        warn(problem)
     if await list_named(control, "service", [stack.name]):
-        click.echo(
-            f"warning: a separate program is also named {stack.name}, and keeps running. If the"
-            f" stack replaces it, run `swarmd rm service/{stack.name}`",
-            err=True,
+        warn(
+            f"a separate program is also named {stack.name}, and keeps running. If the"
+            f" stack replaces it, run `swarmd rm service/{stack.name}`"
         )
 
 

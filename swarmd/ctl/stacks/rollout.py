@@ -7,6 +7,7 @@ import click
 from swarmd import api
 from swarmd.api.protos.deployments_pb2 import StartDeploymentRequest
 from swarmd.api.settings import cluster_warnings
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.domains import check_domains
 from swarmd.ctl.client.resolve import list_stack_objects
@@ -74,7 +75,7 @@ async def _print_deploy_warnings(
     deployed = await list_stack_objects(control, "network", desired.name)
     of_domains = await check_domains(control, *desired.services.values())
     for warning in (*network_warnings(desired, deployed), *of_domains):
-        click.echo(f"warning: {printable(warning)}", err=True)
+        warn(printable(warning))
     for service_name, spec in desired.services.items():
         for warning in cluster_warnings.of_service(spec, members):
-            click.echo(f"warning: {service_name}: {warning}", err=True)
+            warn(f"{service_name}: {warning}")

@@ -14,6 +14,7 @@ from swarmd.api.protos.deployments_pb2 import StartDeploymentRequest
 from swarmd.api.releases import deployments
 from swarmd.api.settings import kinds
 from swarmd.api.settings.node_reports import wait_for_reports
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_labelled, list_stack_objects
 from swarmd.ctl.output.table import printable
@@ -87,7 +88,7 @@ async def deploy_file(
         obsolete = () if request.prune else sorted(existing.keys() - plan.stack.services.keys())
         stale = (f"{item} is no longer in the files: --prune removes it" for item in obsolete)
         for notice in (*plan.stack.notices, *stale):
-            click.echo(f"warning: {printable(notice)}", err=True)
+            warn(printable(notice))
         if plan.old:
             lines = await describe_deployment(control, plan.stack, settings)  # the manager's checks
             if not dry_run:

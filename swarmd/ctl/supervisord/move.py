@@ -28,7 +28,7 @@ from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.settings import options as service_options
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_named, list_stack_objects, list_tasks
-from swarmd.ctl.output.render import echo_wrapped
+from swarmd.ctl.output.render import echo_wrapped, warn_wrapped
 from swarmd.ctl.rollout.following import follow
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.stacks import rollout
@@ -193,7 +193,7 @@ def _list_old_processes(plan: Plan) -> dict[tuple[str, str], dict[str, Any]]:
             infos: Any = proxy.supervisor.getAllProcessInfo()
             return {(info["group"], info["name"]): info for info in infos}
     if plan.settings.servers:
-        _say("warning: cannot list the old programs, so all those with autostart will run")
+        warn_wrapped("cannot list the old programs, so all those with autostart will run")
     return _infer_old_processes(plan)
 
 
@@ -216,24 +216,24 @@ def _infer_old_processes(plan: Plan) -> dict[tuple[str, str], dict[str, Any]]:
 
 def _arrange_boot(old: Predecessor) -> None:
     if not old.unit:
-        _say("warning: if a script or a crontab starts supervisord at boot, remove that entry")
+        warn_wrapped("if a script or a crontab starts supervisord at boot, remove that entry")
     if not old.is_enabled:
         if old.has_system_unit:
-            _say(f"warning: {old.unit} is disabled, so the programs do not start at boot")
+            warn_wrapped(f"{old.unit} is disabled, so the programs do not start at boot")
         return
     try:
         if os.getuid() or show_unit("swarmd").get("ActiveState") != "active":
             raise SwarmError("no systemd unit runs it")  # noqa: TRY301
         systemctl("enable", "swarmd")
     except SwarmError as error:
-        _say(f"warning: make sure that `swarmd start` runs at boot: {error}")
+        warn_wrapped(f"make sure that `swarmd start` runs at boot: {error}")
 
 
 async def _remove(control: Control, stack: str) -> None:
     with contextlib.suppress(SwarmError, aio.AioRpcError):
         if not await remove(control, [stack], [], Options(quiet=True)):
             return
-    _say(f"warning: programs may run twice until you run `swarmd rm {stack}`")
+    warn_wrapped(f"programs may run twice until you run `swarmd rm {stack}`")
 
 
 def start_old(old: Predecessor, settings: EndpointSettings) -> None:

@@ -29,6 +29,7 @@ from swarmd.api.releases.reports import (
 from swarmd.api.releases.verdicts import Progress, Verdict, awaits_restart, evaluate, without_slots
 from swarmd.api.replicas import failures
 from swarmd.api.tasks import is_serving
+from swarmd.command_line.warning import warn
 from swarmd.concurrency import OwnedTasks, cancel_and_wait, time_limit
 from swarmd.ctl.client.breakers import list_breakers
 from swarmd.ctl.client.connection import Control
@@ -111,10 +112,10 @@ async def converge(
         if services.is_per_node(service) and not (progress.desired or runs.has_schedule(service)):
             click.echo(f"{name} has no tasks yet: no available node is suitable", err=True)
         elif warning := describe_unreachable_port(service, progress):
-            click.echo(f"Warning: {printable(warning)}", err=True)
+            warn(printable(warning))
     stops.warn()
     for warning in filter(None, (waiter.warning for waiter in waiters)):
-        click.echo(f"Warning: {warning}", err=True)
+        warn(warning)
     await show_notes(control, [service for service, _ in display.last.values()])
     failed = [entry for entry in display.last.values() if entry[1].verdict is Verdict.FAILED]
     for service, progress in failed:

@@ -11,6 +11,7 @@ from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.api.lifecycle import dependencies, held_releases, stopping, switching
 from swarmd.api.protos.governor_pb2 import ResumeServiceRequest
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client import maintenance
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
@@ -198,7 +199,7 @@ async def _restart(control: Control, service: api.Service, *, all_at_once: bool)
         await _force_update(control, service, all_at_once=all_at_once)
         return []
     for warning in held_releases.warnings(service, current):
-        click.echo(f"Warning: {warning}", err=True)
+        warn(warning)
     await _replace(control, current)
     return current
 
@@ -214,8 +215,7 @@ async def _force_update(control: Control, service: api.Service, *, all_at_once: 
     request.spec.task.force_update += 1
     response = await update_service(control, service, request)
     if all_at_once and not services.updates_all_at_once(response.service):
-        click.echo(
-            f"Warning: {service.spec.annotations.name} restarts by its update settings:"
-            " --all-at-once needs swarmd 0.5.0 on the leader",
-            err=True,
+        warn(
+            f"{service.spec.annotations.name} restarts by its update settings:"
+            " --all-at-once needs swarmd 0.5.0 on the leader"
         )

@@ -13,6 +13,7 @@ from swarmd.api.lifecycle import manual_changes
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import StartDeploymentRequest
 from swarmd.api.releases import canaries
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.objects import Reporter, remove, wrap_rpc_error
 from swarmd.ctl.client.releases import call_releases
@@ -83,7 +84,7 @@ async def _deploy_and_wait(
     stack_tasks = await list_tasks(control, service_ids=service_ids) if existing else []
     specs, notes = manual_changes.merge(specs, existing, stack_tasks)
     for note in notes:
-        click.echo(printable(f"Warning: {note}"), err=True)
+        warn(printable(note))
     for name in sorted(existing.keys() - specs.keys()) if request.prune else ():
         await remove(control, "service", existing[name], options.report)
     pending: Collection[str] = [

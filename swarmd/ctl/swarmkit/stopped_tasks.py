@@ -7,6 +7,7 @@ import click
 from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.display.words import counted
+from swarmd.command_line.warning import warn
 from swarmd.concurrency import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
@@ -63,6 +64,4 @@ async def _down_nodes(control: Control, tasks: list[api.Task]) -> list[api.Node]
 def _warn_unreachable(remaining: list[api.Task], names: list[str]) -> None:
     if remaining:
         node_names, count = ", ".join(names), counted(len(remaining), "task")
-        click.echo(
-            f"Warning: {node_names} cannot be reached; {count} may still be running", err=True
-        )
+        warn(f"{node_names} cannot be reached; {count} may still be running")

@@ -63,7 +63,7 @@ def test_script_and_older_stack_get_a_warning(node, shell):
     shell.run("deploy --env-file .env")
     assert ".env is not read" in shell.run("deploy")
     ask(shell, "deploy --env-file .env compose.yml compose.override.yml")
-    assert "warning" not in shell.run("deploy")
+    assert "warning" not in shell.run("deploy").lower()
     assert (variable(node, "KEY"), variable(node, "MODE")) == ("hunter22", "debug")
 
 
@@ -87,7 +87,7 @@ def test_stack_remembers_each_answer(node, shell):
     assert ask(shell, "deploy", "n\ny").count("y/n") == 2
     for output in (ask(shell, "deploy"), shell.run("deploy")):
         assert "Nothing changed" in output
-        assert not re.search(r"warning|y/n", output)
+        assert not re.search(r"[Ww]arning|y/n", output)
     assert (variable(node, "KEY"), variable(node, "MODE")) == ("hunter22", None)
 
 

@@ -168,7 +168,7 @@ def test_logs_keep_their_mode_and_can_be_followed(site):
     site.edit("childlogdir=%(here)s\n", "")
     loop = "command=sh -c 'while sleep 0.05; do seq 50; done'"
     site.programs(web=f"{loop}\nstdout_logfile_maxbytes=1KB\nstdout_logfile_backups=2")
-    assert "warning" not in site.deploy()
+    assert "warning" not in site.deploy().lower()
     path = Path(site.call("getProcessInfo", "web")["stdout_logfile"])
     wait(Path(f"{path}.2").exists, "two rotations")
     with site.popen("tail -f web") as tail:

@@ -60,7 +60,7 @@ def test_keys_give_a_rolling_restart_and_outlast_an_update(site, check):
     site.programs(web=web)
     site.start_supervisord()  # it ignores the keys
     site.settle()
-    assert "warning: " + str(site.directory) not in site.deploy()
+    assert "Warning: " + str(site.directory) not in site.deploy()
     pid = site.pid(f"web:{port}")
     site.programs(other=SLEEP)
     assert site.ctl("update") == (0, "other: added process group\n")

@@ -10,10 +10,11 @@ from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all
 from swarmd.ctl.commands.node.check import check_connectivity
+from swarmd.ctl.output.render import echo_wrapped, warn_wrapped
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.remote.hosts import parse_hosts
 from swarmd.ctl.servers import setup
-from swarmd.ctl.servers.addition import Addition, warn
+from swarmd.ctl.servers.addition import Addition
 from swarmd.ctl.servers.packages import Package
 from swarmd.errors import InvalidArgumentError
 
@@ -49,7 +50,7 @@ async def add(control: Control, address: str, manager: bool, package: Path | Non
     click.echo(printable(f"Checking {name} and its connectivity"), err=True)
     problems = await setup.find_problems(addition.shell)
     for problem in problems:
-        warn(problem["message"], f"{problem['severity'].capitalize()}: ")
+        echo_wrapped(problem["message"], f"{problem['severity'].capitalize()}: ", err=True)
         click.echo(printable(f"  Fix: {problem['fix']}"), err=True)  # unwrapped, for pasting
     members = await list_all(control, "node")
     status = await check_connectivity(control, list(filter(nodes.can_take_tasks, members)))
@@ -71,7 +72,9 @@ async def add(control: Control, address: str, manager: bool, package: Path | Non
 
 async def _warn_about_managers(control: Control, name: str, count: int) -> None:
     if count % 2 == 0:
-        warn(f"{count} managers tolerate no more failures than {count - 1}: add another one")
+        warn_wrapped(
+            f"{count} managers tolerate no more failures than {count - 1}: add another one"
+        )
     (cluster,) = await list_all(control, "cluster")
     if cluster.spec.encryption_config.auto_lock_managers:
-        warn(f"autolock is on: run `swarmd unlock` on {name} after each restart")
+        warn_wrapped(f"autolock is on: run `swarmd unlock` on {name} after each restart")

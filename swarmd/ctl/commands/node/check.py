@@ -28,11 +28,12 @@ from swarmd.api.nodes import is_ready, why_unavailable
 from swarmd.api.scheduling import node_problems
 from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.command_line.timeouts import Timeout
+from swarmd.command_line.warning import warn
 from swarmd.concurrency import OwnedTasks, time_limit, wait_any
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
-from swarmd.ctl.output.render import wrap_text
+from swarmd.ctl.output.render import warn_wrapped
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.servers import node_addresses
 
@@ -229,7 +230,7 @@ async def _warn_about_public_traffic(control: Control) -> None:
     ]
     warning, fixes = node_addresses.describe_exposure(members, overlays)
     if warning:
-        click.echo("\n".join(wrap_text(warning, "Warning: ")), err=True)
+        warn_wrapped(warning)
     for fix in fixes:
         click.echo(printable(f"  Fix: {fix}"), err=True)  # unwrapped, for pasting
 
@@ -371,7 +372,7 @@ async def _remove_network(control: Control, network_id: str) -> None:
             await asyncio.sleep(_RETRY_SECONDS)
         else:
             return
-    click.echo(f"Warning: cleanup failed; run swarmctl network rm {network_id}", err=True)
+    warn(f"cleanup failed; run swarmctl network rm {network_id}")
 
 
 async def _collect_results(

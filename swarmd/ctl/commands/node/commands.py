@@ -12,6 +12,7 @@ from swarmd.api.protos.condition_pb2 import NodeCondition
 from swarmd.api.scheduling import node_problems
 from swarmd.command_line.click_extensions import AliasedGroup, LazyCommand
 from swarmd.command_line.timeouts import Timeout
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import SELF, list_all, list_tasks, local_node_id, resolve
 from swarmd.ctl.commands.node import messages
@@ -307,10 +308,9 @@ async def _update(
         if not force or error.code() is not grpc.StatusCode.FAILED_PRECONDITION:
             raise
         await update_object(call_forced, current, request)
-        click.echo(
-            f"Warning: demoting node {changed.id} leaves the cluster with no quorum. Restore"
-            " another manager: the API is unavailable until then, but tasks keep running",
-            err=True,
+        warn(
+            f"demoting node {changed.id} leaves the cluster with no quorum. Restore"
+            " another manager: the API is unavailable until then, but tasks keep running"
         )
 
 

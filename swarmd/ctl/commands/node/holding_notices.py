@@ -2,6 +2,7 @@
 
 from swarmd import api
 from swarmd.api.protos.maintenance_pb2 import Holding
+from swarmd.command_line.warning import format_warning
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.holdings import read_optional
 from swarmd.ctl.client.resolve import display_name
@@ -15,7 +16,7 @@ async def warn_of_drain(control: Control, node: api.Node) -> list[str]:
     for item in found:
         if item.kind == Holding.LOCAL_DATA:  # Its replica may leave now, which the plan reports.
             item.remedy = ""
-    heading = f"Warning: a drain does not move what only {display_name(node)} has"
+    heading = format_warning(f"a drain does not move what only {display_name(node)} has")
     return [printable_text(holdings.describe(heading, found))] if found else []
 
 
@@ -24,15 +25,17 @@ async def warn_of_demotion(control: Control, node: api.Node) -> list[str]:
     for item in await read_optional(control, node.id):
         if item.kind == Holding.SUPERVISORD:
             notices.append(
-                f"Warning: {item.description} keeps running on {name}, but `supervisorctl` can"
-                " start and stop its programs only on a manager"
+                format_warning(
+                    f"{item.description} keeps running on {name}, but `supervisorctl` can"
+                    " start and stop its programs only on a manager"
+                )
             )
         elif item.kind == Holding.UPLOAD:
-            notices.append(f"Warning: {name} had {item.description}: {item.recovery}")
+            notices.append(format_warning(f"{name} had {item.description}: {item.recovery}"))
     return list(map(printable, notices))
 
 
 async def warn_of_removal(control: Control, node: api.Node) -> list[str]:
     found = [item for item in await read_optional(control, node.id) if item.kind != Holding.QUORUM]
-    heading = f"Warning: the cluster has lost what only {display_name(node)} had"
+    heading = format_warning(f"the cluster has lost what only {display_name(node)} had")
     return [printable_text(holdings.describe(heading, found, is_lost=True))] if found else []

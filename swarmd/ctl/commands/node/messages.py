@@ -7,6 +7,7 @@ from swarmd import api
 from swarmd.api import defaults
 from swarmd.api.display.words import counted
 from swarmd.api.tasks import is_pinned
+from swarmd.command_line.warning import format_warning
 from swarmd.ctl.client.resolve import display_name
 from swarmd.ctl.output.table import printable
 
@@ -48,7 +49,7 @@ def describe_change(
     counts = {"will move to other nodes": moving, "cannot move and will stop": len(wanted) - moving}
     effects = (f"{counted(count, 'task')} {effect}" for effect, count in counts.items() if count)
     warnings = dict.fromkeys(
-        printable(f"Warning: moving {change.service_name}: {change.reason}")
+        printable(format_warning(f"moving {change.service_name}: {change.reason}"))
         for change in plan
         if change.action == change.MOVE and change.reason
     )

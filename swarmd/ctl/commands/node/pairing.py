@@ -7,6 +7,7 @@ from swarmd.api import nodes, tasks
 from swarmd.api.protos.maintenance_pb2 import PairNodesRequest, TransferRequest
 from swarmd.api.scheduling import pairs
 from swarmd.command_line.click_extensions import SwarmCommand
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client import maintenance
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks, resolve
@@ -47,9 +48,7 @@ async def pair(control: Control, host: str, other: str | None) -> None:
             )
     await maintenance.call(control, "PairNodes", request, since="0.4.0")
     if first.description.hostname != second.description.hostname:
-        click.echo(
-            "Warning: the hostnames differ, which node.hostname constraints notice", err=True
-        )
+        warn("the hostnames differ, which node.hostname constraints notice")
     click.echo(f"Paired nodes {first.id} and {second.id}.")
 
 

@@ -19,6 +19,7 @@ from swarmd.api.scheduling.placement_keys import find_mistakes
 from swarmd.api.settings import cluster_warnings, option_support, service_warnings
 from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.command_line.click_extensions import SwarmCommand
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.artifacts import resolve_artifact_flags
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.domains import check_domains
@@ -130,7 +131,7 @@ async def resolve_references(
 
 def _print_warnings(warnings: Iterable[str]) -> None:
     for warning in warnings:
-        click.echo(f"Warning: {printable(warning)}", err=True)
+        warn(printable(warning))
 
 
 async def warn_about_placement_and_ports(control: Control, spec: api.ServiceSpec) -> None:
@@ -146,11 +147,10 @@ async def warn_about_placement_and_ports(control: Control, spec: api.ServiceSpec
     ports = [p for p in spec.endpoint.ports if p.publish_mode == api.PortConfig.PublishMode.INGRESS]
     if ports and not await _has_mesh(control):
         numbers = ", ".join(str(port.published_port or port.target_port) for port in ports)
-        click.echo(
-            f"Warning: port {numbers} is reserved but unreachable, because the cluster"
+        warn(
+            f"port {numbers} is reserved but unreachable, because the cluster"
             " has no routing mesh. Publish it in host mode instead: "
-            "--publish published=PORT,target=PORT,mode=host",
-            err=True,
+            "--publish published=PORT,target=PORT,mode=host"
         )
 
 
@@ -248,7 +248,7 @@ async def _update_if_changed(
         else:
             result = await _update(control, service, spec)
         if unmatched:
-            click.echo(f"Warning: nothing in {name} matches {unmatched}", err=True)
+            warn(f"nothing in {name} matches {unmatched}")
     elif unmatched:
         raise SwarmError(f"nothing in {name} matches {unmatched}")
     else:

@@ -12,6 +12,7 @@ from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import revisions
 from swarmd.command_line.click_extensions import SwarmCommand
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.reconnection import reconnecting
 from swarmd.ctl.client.releases import call_releases
@@ -21,7 +22,7 @@ from swarmd.ctl.commands.service.waiting import wait_for
 from swarmd.ctl.completion import complete_names
 from swarmd.ctl.output import history as output
 from swarmd.ctl.output.formats import list_format_option
-from swarmd.ctl.output.render import echo_wrapped, format_age
+from swarmd.ctl.output.render import format_age, warn_wrapped
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.service_changes import Change
@@ -91,7 +92,7 @@ async def _begin_rollback(control: Control, service: api.Service, number: int | 
         return f"revision {number}" if await _restore_revision(control, service, number) else ""
     target = await rollbacks.find_target(control.releases, service)
     if target.nothing_to_undo:
-        echo_wrapped(target.nothing_to_undo, "Warning: ", err=True)
+        warn_wrapped(target.nothing_to_undo)
         return ""
     warnings = await rollbacks.roll_back(
         control.call, control.releases.RestoreService, service, target
@@ -99,7 +100,7 @@ async def _begin_rollback(control: Control, service: api.Service, number: int | 
     headline = f"Rolling back {service.spec.annotations.name} to {target.name}"
     click.echo("\n".join([headline, *output.format_differences(target.changes(service))]), err=True)
     for warning in warnings:
-        echo_wrapped(warning, "Warning: ", err=True)
+        warn_wrapped(warning)
     return target.name
 
 
@@ -108,7 +109,7 @@ async def _restore_revision(control: Control, service: api.Service, number: int)
     request = messages.RestoreServiceRequest(service_id=service.id, number=number)
     response = await call_releases(control, "RestoreService", request)
     for warning in response.warnings:
-        click.echo(printable(f"Warning: {warning}"), err=True)
+        warn(printable(warning))
     if not response.changed:
         name = service.spec.annotations.name
         click.echo(f"{name} already matches revision {number}: nothing changed", err=True)

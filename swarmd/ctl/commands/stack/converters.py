@@ -15,6 +15,7 @@ import grpc
 
 from swarmd.api.jobs import calendars
 from swarmd.command_line.click_extensions import SwarmCommand
+from swarmd.command_line.warning import warn
 from swarmd.concurrency import time_limit
 from swarmd.ctl.client.connection import connect, with_settings
 from swarmd.ctl.client.resolve import SELF, resolve
@@ -55,9 +56,9 @@ def _converter(convert: Callable[..., Draft]) -> Callable[..., None]:
         except OSError as error:
             raise click.ClickException(str(error)) from error
         for warning in draft.warnings():
-            click.echo(f"warning: {warning}", err=True)
+            warn(warning)
         if not draft.services:
-            click.echo("warning: the input defines no programs or jobs to convert", err=True)
+            warn("the input defines no programs or jobs to convert")
         elif not (node or no_pin):
             node = asyncio.run(_local_node_name(settings))
             click.echo(pinning_note(node), err=True)

@@ -15,6 +15,7 @@ from swarmd.api.protos.revisions_pb2 import FileChoices
 from swarmd.api.runtime import host_tasks, images
 from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.command_line.click_extensions import SwarmCommand
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.image_digests import RESOLVE_IMAGE_ENV
 from swarmd.ctl.client.references import find_registry_auth
@@ -206,7 +207,7 @@ async def _find_credentials(desired: Stack) -> dict[str, str]:
     for image in filter(lambda image: not images.is_host(image), used):
         credentials[image] = await asyncio.to_thread(find_registry_auth, image)
         if not credentials[image]:
-            click.echo(f"warning: --with-registry-auth: no login for {image}", err=True)
+            warn(f"--with-registry-auth: no login for {image}")
     return credentials
 
 
@@ -222,7 +223,7 @@ def _read_stack(name: str, sources: Sources, context: LoadContext) -> Stack:
 
 def _warn(*notices: str) -> None:
     for notice in notices:
-        click.echo(f"warning: {printable(notice)}", err=True)
+        warn(printable(notice))
 
 
 @click.command(

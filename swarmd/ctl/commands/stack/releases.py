@@ -9,6 +9,7 @@ from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.releases import deployments
 from swarmd.command_line.click_extensions import SwarmCommand
+from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.deployments import UnsupportedError, list_deployments
 from swarmd.ctl.client.releases import call_releases
@@ -118,5 +119,5 @@ async def _revision_to_keep(control: Control, name: str) -> int:
     outcomes = messages.StackRevision
     if known[-1].after_failure or known[-1].outcome in (outcomes.FAILED, outcomes.INTERRUPTED):
         return 0
-    click.echo(printable(f"Warning: {deployments.describe_kept(name, known)}"), err=True)
+    warn(printable(deployments.describe_kept(name, known)))
     return int(known[-1].number)

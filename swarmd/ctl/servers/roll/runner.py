@@ -14,6 +14,7 @@ from grpc import aio
 from swarmd import api
 from swarmd.api import nodes, times
 from swarmd.api.display.words import counted
+from swarmd.command_line.warning import warn
 from swarmd.concurrency import background, time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all
@@ -146,7 +147,7 @@ class _Runner:
             try:
                 await follow_changes(self._control, changes, seconds, quiet=True)
             except SwarmError as error:  # a cancelled move leaves its replica running
-                click.echo(printable_text(f"Warning: {error}"), err=True)
+                warn(printable_text(str(error)))
         await wait_until_clear(self._find_worsened, seconds)
 
     async def _give_up(self) -> None:

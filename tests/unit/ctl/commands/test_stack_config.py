@@ -47,7 +47,7 @@ def path(tmp_path: Path) -> str:
 def test_output_is_interpolated_and_uses_long_syntax(path: str):
     result = config("-c", path)
     assert EXPECTED == result.stdout
-    assert "warning: ignoring unsupported option build (web)\n" == result.stderr
+    assert "Warning: ignoring unsupported option build (web)\n" == result.stderr
 
 
 def test_output_round_trips():
