@@ -62,9 +62,21 @@ async def test_every_method_enforces_its_authorization_rule(remote, caller):
 
 async def test_control_socket_allows_every_method(server, control, probe):
     async with await dial_control(control) as channel:
-        codes = {await call_status(channel, m) for m in all_methods()}
+        codes = {method.full_name: await call_status(channel, method) for method in all_methods()}
         await get_root(channel)
-    assert grpc.StatusCode.PERMISSION_DENIED not in codes
+    implemented = {
+        name.rpartition(".")[2]: code
+        for name, code in codes.items()
+        if code != grpc.StatusCode.UNIMPLEMENTED
+    }
+    assert {
+        "GetRootCACertificate": grpc.StatusCode.OK,
+        "ListNodes": grpc.StatusCode.OK,
+        "GetNode": grpc.StatusCode.NOT_FOUND,
+        "Watch": grpc.StatusCode.NOT_FOUND,
+        "GetConfig": grpc.StatusCode.INTERNAL,  # The probe's handlers raise ValueError.
+        "GetUnlockKey": grpc.StatusCode.INTERNAL,
+    } == implemented
     assert (
         Caller(SERVER_CERTIFICATES.identity.node_id, MANAGER, CLUSTER, "", local=True)
         == probe.callers[-1]

@@ -3,7 +3,7 @@
 from random import Random
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from swarmd import api
@@ -204,11 +204,14 @@ _FAILURES = st.builds(
 )
 
 
+@example([failure()] * (FAILURE_THRESHOLD - 1), 1, 0.0)
 @given(st.lists(_FAILURES, max_size=40), st.integers(0, 12), st.floats(0, 100))
 def test_breaker_never_trips_below_threshold(failures, slot_count, oldest):
     ordered = sorted(failures, key=lambda item: item.at)
     if streak(*ordered).should_trip(slot_count, oldest):
         tail = ordered[-FAILURE_THRESHOLD:]
+        assert FAILURE_THRESHOLD == len(tail)
+        assert len({item.slot for item in ordered}) >= breaker_rules.min_failing_slots(slot_count)
         assert 1 == len({item.signature for item in tail})
         assert tail[-1].at - tail[0].at <= breaker_rules.WINDOW_SECONDS
         assert oldest <= max(item.uptime for item in ordered)
