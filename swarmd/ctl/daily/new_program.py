@@ -6,7 +6,7 @@ import shlex
 import shutil
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NotRequired, TypedDict
 
 from swarmd.ctl.daily import shell_path
 from swarmd.ctl.json_client import Manager
@@ -20,6 +20,35 @@ from swarmd.text import is_unicode
 UNBUFFERED: Final = {"PYTHONUNBUFFERED": "1"}
 _MONITOR: Final = "2s"  # how long a start or restart waits to see that the program keeps running
 _MAX_VARIABLES: Final = 8
+
+
+class _Annotations(TypedDict):
+    name: str
+    labels: NotRequired[dict[str, str]]
+
+
+class _Container(TypedDict, total=False):
+    image: str
+    command: list[str]
+    args: list[str]
+    env: list[str]
+    dir: str
+    user: str
+
+
+class _Task(TypedDict):
+    container: _Container
+    restart: NotRequired[Fields]
+    placement: NotRequired[Fields]
+
+
+class Spec(TypedDict):
+    """A service spec as JSON. It stays a dictionary, so that a change keeps all other fields."""
+
+    annotations: _Annotations
+    task: _Task
+    replicated: NotRequired[Fields]
+    update: NotRequired[Fields]
 
 
 class NewProgram:
@@ -38,7 +67,7 @@ class NewProgram:
             if not is_unicode(text):
                 raise InvalidArgumentError(f"{text!a} is not UTF-8 text")
 
-    def read_spec(self, manager: Manager, node_id: str) -> Fields:
+    def read_spec(self, manager: Manager, node_id: str) -> Spec:
         """Return the spec to start from: the program's own, or else the defaults."""
         try:
             found = manager.call("Programs/GetStartedProgram", name=self.name)
@@ -53,13 +82,13 @@ class NewProgram:
                 f"{self.name} already exists, and was started by {user} in {directory}: repeat"
                 f" this there, choose another name, or remove it with `swarmd rm {self.name}`"
             )
-        spec: Fields = json.loads(self.current.spec_json)
+        spec: Spec = json.loads(self.current.spec_json)
         self._old_path = read_variables(spec).get("PATH")
         return spec
 
-    def _default_spec(self, node_id: str) -> Fields:
-        container = {"image": "host", "dir": literal(self._directory), "user": self._user}
-        spec = {
+    def _default_spec(self, node_id: str) -> Spec:
+        container = _Container(image="host", dir=literal(self._directory), user=self._user)
+        spec: Spec = {
             "annotations": {"name": self.name},
             "task": {
                 "container": container,
@@ -72,7 +101,7 @@ class NewProgram:
         write_variables(spec, UNBUFFERED)
         return spec
 
-    def set_command(self, spec: Fields, *, has_own_path: bool) -> None:
+    def set_command(self, spec: Spec, *, has_own_path: bool) -> None:
         """Set the command, and with it the shell's PATH unless a flag has set one.
 
         The same words keep their executable and PATH, so that another shell changes nothing.
@@ -93,7 +122,7 @@ class NewProgram:
         container["args"] = list(map(literal, (executable, *self._command[1:])))
         container.pop("command", None)
 
-    def _can_run(self, spec: Fields) -> bool:
+    def _can_run(self, spec: Spec) -> bool:
         """Return whether the program works, and could start again. nvm deletes old versions."""
         executable = _stored_command(spec)[0].replace(words.LITERAL_BRACES, "{{")
         is_missing = executable.startswith("/") and not os.path.exists(executable)  # noqa: PTH110 - never raises
@@ -121,7 +150,7 @@ class NewProgram:
             return f"{directory}:{shell_path.read()}"
         return shell_path.read()
 
-    def _is_same_command(self, spec: Fields) -> bool:
+    def _is_same_command(self, spec: Spec) -> bool:
         typed, *arguments = map(literal, self._command)
         stored, *others = _stored_command(spec)
         if arguments != others or stored == typed:
@@ -142,7 +171,7 @@ class NewProgram:
             raise InvalidArgumentError(f"{file!a} is not UTF-8 text")
         return file
 
-    def request(self, spec: Fields) -> Fields:
+    def request(self, spec: Spec) -> Fields:
         """Return the fields of the operation that creates or changes the program."""
         if not (current := self.current):
             return {"spec": spec, "started_by": f"{self._user}:{self._directory}"}
@@ -154,7 +183,7 @@ class NewProgram:
             "spec_version": current.spec_version,
         }
 
-    def show(self, spec: Fields, differences: Sequence[str], hostname: str) -> None:
+    def show(self, spec: Spec, differences: Sequence[str], hostname: str) -> None:
         """Print how a new program runs, or what changes. Of the values, show only PATH's."""
         container, variables = spec["task"]["container"], read_variables(spec)
         lines = [("" if index else "Changes", text) for index, text in enumerate(differences)]
@@ -175,22 +204,22 @@ class NewProgram:
             echo_wrapped(note, "Note: ", err=True)
 
 
-def _stored_command(spec: Fields) -> list[str]:
+def _stored_command(spec: Spec) -> list[str]:
     container = spec["task"]["container"]
     return [*container.get("command", ()), *container.get("args", ())] or [""]
 
 
-def _has_release(spec: Fields) -> bool:
+def _has_release(spec: Spec) -> bool:
     return "swarmd.artifact" in spec["annotations"].get("labels", {})
 
 
-def read_variables(spec: Fields) -> dict[str, str | None]:
+def read_variables(spec: Spec) -> dict[str, str | None]:
     """Return the variables by name. One without a value is unset for the program."""
     entries = (entry.partition("=") for entry in spec["task"]["container"].get("env", ()))
     return {name: value if equals else None for name, equals, value in entries}
 
 
-def write_variables(spec: Fields, variables: Mapping[str, str | None]) -> None:
+def write_variables(spec: Spec, variables: Mapping[str, str | None]) -> None:
     spec["task"]["container"]["env"] = [
         name if value is None else f"{name}={value}" for name, value in variables.items()
     ]

@@ -3,7 +3,7 @@
 import asyncio
 import time
 from collections.abc import Callable, Collection, Mapping
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import click
 from google.protobuf import json_format
@@ -20,7 +20,7 @@ from swarmd.ctl.commands.service.flags.list_flags import parse_environment
 from swarmd.ctl.commands.service.flags.service_mode import set_mode
 from swarmd.ctl.commands.service.flags.service_spec import merge
 from swarmd.ctl.daily import new_program, shell_path
-from swarmd.ctl.json_messages import Fields
+from swarmd.ctl.daily.new_program import Spec
 from swarmd.ctl.output.render import echo_wrapped, warn_wrapped
 from swarmd.ctl.settings import Settings
 from swarmd.ctl.stacks import file_variables
@@ -100,9 +100,9 @@ class StartFlags:
         """The PATH that the flags set, if any."""
         return self._variables.get("PATH") or (self._from_files or {}).get("PATH")
 
-    def apply(self, fields: Fields, settings: Settings, *, is_new: bool) -> Fields:
+    def apply(self, fields: Spec, settings: Settings, *, is_new: bool) -> Spec:
         """Return the spec with the flags. Variables and labels are added, and lists replaced."""
-        base = json_format.ParseDict(self._with_variables(fields), api.ServiceSpec())
+        base = json_format.ParseDict(dict(self._with_variables(fields)), api.ServiceSpec())
         spec, flags = api.ServiceSpec(), dict(self._flags)
         spec.CopyFrom(base)
         _choose_mode(spec, flags, is_new=is_new)
@@ -119,9 +119,9 @@ class StartFlags:
             asyncio.run(_resolve(settings, spec, None if is_new else base, flags))
         for warning in service_warnings.of_spec(spec):
             warn_wrapped(warning)
-        return json_format.MessageToDict(spec, preserving_proto_field_name=True)
+        return cast("Spec", json_format.MessageToDict(spec, preserving_proto_field_name=True))
 
-    def _with_variables(self, fields: Fields) -> Fields:
+    def _with_variables(self, fields: Spec) -> Spec:
         """Set the variables, and remove those that the files no longer have."""
         own_labels = fields["annotations"].setdefault("labels", {})
         variables = new_program.read_variables(fields)
