@@ -4,8 +4,9 @@ Unlike in a Compose file, any other `$` is literal, because passwords and hashes
 """
 
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from swarmd.errors import InvalidArgumentError
@@ -31,56 +32,76 @@ class Expander:
 
     def expand(self, text: str, *, is_quoted: bool) -> str:
         """Return a value that has double quotes or none, or raise InvalidArgumentError."""
-        pattern, closing = _ESCAPE_OR_REFERENCE if is_quoted else _REFERENCE, _match_braces(text)
+        pattern = _ESCAPE_OR_REFERENCE if is_quoted else _REFERENCE
+        closing = _match_braces(text)
 
-        def parts(position: int, limit: int, depth: int) -> Iterator[str]:
+        def expand_range(position: int, limit: int, depth: int) -> str:
             if depth > MAX_DEPTH:
                 raise InvalidArgumentError(f"variables are nested more than {MAX_DEPTH} deep")
+            parts = []
             while match := pattern.search(text, position, limit):
-                yield text[position : match.start()]
-                position, end = match.end(), closing.get(match.start("name"))
+                parts.append(text[position : match.start()])
+                position = match.end()
+                end = closing.get(match.start("name"))
                 if end is None:  # an escape, or a reference that is never closed
-                    yield unescape(match[0])
-                elif match["literal"]:
-                    yield match[0][1:]
-                elif (value := self._resolve(match, parts(position, end, depth + 1))) is None:
-                    yield match[0]
+                    parts.append(unescape(match[0]))
+                    continue
+                if match["literal"]:  # $${NAME} stands for ${NAME}
+                    parts.append(match[0].removeprefix("$"))
+                    continue
+                expand_operand = partial(expand_range, position, end, depth + 1)
+                value = self._resolve(match["name"], match["operator"], expand_operand)
+                if value is None:
+                    parts.append(match[0])
                 else:
-                    yield value
+                    parts.append(value)
                     position = end + 1
-            yield text[position:limit]
+            parts.append(text[position:limit])
+            return "".join(parts)
 
-        return "".join(parts(0, len(text), 0))
+        return expand_range(0, len(text), 0)
 
-    def _resolve(self, match: re.Match[str], operand: Iterator[str]) -> str | None:
-        """Return the value of a reference, or None to keep it as it is."""
-        name, operator = match["name"], match["operator"] or ""
+    def _resolve(
+        self, name: str, operator: str | None, expand_operand: Callable[[], str]
+    ) -> str | None:
+        """Return the value of a reference, or None to keep it as it is.
+
+        In `${PORT:-80}`, the operator is `:-` and the operand is `80`.
+        """
         value = self.variables.get(name)
-        if uses_operand(operator, value):
+        if operator and uses_operand(operator, value):
             if not operator.endswith("?"):
-                return "".join(operand)
+                return expand_operand()
             if self.on_unset is None:
                 return None
             raise InvalidArgumentError(f"the variable {name} must be set: define it earlier")
-        if value is None and not operator:
-            if self.on_unset is None:
-                return None
-            self.on_unset(name)
-        self._inserted += len(value or "")
+        if value is not None:
+            self._count_inserted(value)
+            return value
+        if operator:  # ${NAME+text} is empty without the variable
+            return ""
+        if self.on_unset is None:
+            return None
+        self.on_unset(name)
+        return ""
+
+    def _count_inserted(self, value: str) -> None:
+        """Limit the total size, which grows exponentially if each value repeats the last one."""
+        self._inserted += len(value)
         if self._inserted > _MAX_INSERTED_CHARS:
             raise InvalidArgumentError(
                 f"variables expand to more than {_MAX_INSERTED_CHARS >> 20} MiB;"
                 " pass large values as files"
             )
-        return value or ""
 
 
 def uses_operand(operator: str | None, value: str | None) -> bool:
     """Return whether the text after the operator replaces the variable's value."""
     if not operator:
         return False
-    is_missing = not value if operator.startswith(":") else value is None
-    return is_missing != operator.endswith("+")
+    # After a colon, an empty variable counts as unset.
+    is_set = bool(value) if operator.startswith(":") else value is not None
+    return is_set if operator.endswith("+") else not is_set
 
 
 def unescape(text: str) -> str:

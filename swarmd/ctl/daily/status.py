@@ -42,6 +42,21 @@ def status_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return command
 
 
+def _describe_hosts(response: ListProgramsResponse) -> list[str]:
+    """Return sentences such as "node2 is down"."""
+    hosts_by_state = {
+        "down": response.down_hosts,
+        "degraded": response.degraded_hosts,
+        "not reporting": set(response.silent_hosts) - set(response.degraded_hosts),
+    }
+    sentences = []
+    for state, hosts in hosts_by_state.items():
+        if hosts:
+            verb = "is" if len(hosts) == 1 else "are"
+            sentences.append(f"{words.listed(sorted(hosts))} {verb} {state}")
+    return sentences
+
+
 class Answer:
     """The programs, what else is wrong, and how much of that is known."""
 
@@ -53,15 +68,7 @@ class Answer:
         """Whether the programs are only those of one node."""
         self.is_outdated = bool(response.silent_hosts)
         """Whether a program may have ended unnoticed."""
-        self.problems = [
-            f"{words.listed(sorted(hosts))} {'are' if hosts[1:] else 'is'} {state}"
-            for state, hosts in (
-                ("down", response.down_hosts),
-                ("degraded", response.degraded_hosts),
-                ("not reporting", sorted({*response.silent_hosts} - {*response.degraded_hosts})),
-            )
-            if hosts
-        ]
+        self.problems = _describe_hosts(response)
         """What is wrong apart from the programs."""
         self.caveat = ""
         """Why the view is partial, if that alone does not affect the exit status."""
@@ -86,29 +93,39 @@ class Answer:
         if has_problem or self.problems or self.is_outdated:
             return ExitStatus.DEGRADED
         is_stopped = any(map(self._is_stopped, self.targets))
-        if self.is_partial and self.targets and (check or is_stopped):  # Others may differ.
+        if self.is_partial and self.targets and (check or is_stopped):
+            # The replicas on other nodes may be in another state.
             return ExitStatus.DEGRADED
         return ExitStatus.STOPPED if is_stopped else ExitStatus.CLEAN
 
     def _is_stopped(self, target: Target) -> bool:
+        """Return whether a program is stopped, or in a stack all those that have not finished."""
         named = [item for item in self.programs if item.state.service_id in target.service_ids]
+        # The Supervisor endpoint counts only if it is all that the name matches.
         counted = [item for item in named if not item.is_endpoint] or named
-        own = {item.state.state for item in counted}
-        if not (target.is_stack or target.is_all):
-            return not own.isdisjoint(("stopped", "exited"))
-        return own - {"complete", "exited"} == {"stopped"}
+        states = {item.state.state for item in counted}
+        if target.is_stack or target.is_all:
+            unfinished = states - {"complete", "exited"}
+            return unfinished == {"stopped"}
+        return "stopped" in states or "exited" in states
 
     @property
     def verdict(self) -> str:
         """The answer to "is everything all right?"."""
+        return ". ".join(self._describe_findings()) or self._summarize()
+
+    def _describe_findings(self) -> list[str]:
+        """Return a sentence for each problem, and for each limit of this answer."""
         findings = (self.caveat, *self.problems, screens.describe_problems(self.programs))
         sentences = list(filter(None, findings))
         if self.is_partial and self.programs and (sentences or self.targets):
             sentences.append("This is a partial view: only this server's programs are known")
         if self.is_outdated and self.programs:
             sentences.append("The states may be outdated")
-        if sentences:
-            return ". ".join(sentences)
+        return sentences
+
+    def _summarize(self) -> str:
+        """Return the verdict if there are no findings."""
         if not (counts := screens.count_states(self.programs)):
             if self.is_partial:
                 return "swarmd is ready, and runs no programs on this server"
@@ -142,9 +159,10 @@ class Answer:
         }
 
     def show(self) -> None:
-        is_qualified = self.problems or self.is_partial or self.is_outdated
+        """Print the details of one named program, or else the verdict and a table."""
+        needs_verdict = self.problems or self.is_partial or self.is_outdated
         is_named = self.targets and not any(target.is_all for target in self.targets)
-        if is_named and len(self.programs) == 1 and not is_qualified:
+        if is_named and len(self.programs) == 1 and not needs_verdict:
             screens.show_program(self.programs[0])
         else:
             echo_wrapped(self.verdict)
@@ -161,10 +179,14 @@ def ask(manager: Manager, names: Sequence[str], node_id: str = "") -> Answer:
     answer = Answer(ListProgramsResponse(response))
     answer.add_domains(ListDomainsResponse(manager.call("Proxy/ListDomains")))
     if not names:
+        # No node has this ID, so the response has only the cluster's warnings.
         condition = GetConditionResponse(manager.call("Condition/GetCondition", node_ids=["none"]))
         for warning in condition.warnings:
-            findings = answer.problems if warning.is_problem else answer.warnings
-            findings.append(f"{warning.sentence}: `{warning.command}`")
+            text = f"{warning.sentence}: `{warning.command}`"
+            if warning.is_problem:
+                answer.problems.append(text)
+            else:
+                answer.warnings.append(text)
     return answer
 
 
@@ -216,5 +238,6 @@ def status(ctx: click.Context, /, names: tuple[str, ...], *, check: bool, **flag
     screen = Screen(**flags)
     with reporting_errors(), needing_manager(names), connect(current_settings(ctx)) as manager:
         while True:
-            screen.show(answer := ask(manager, names))
+            answer = ask(manager, names)
+            screen.show(answer)
             screen.finish(answer.exit_status(check=check) if names or check else 0)

@@ -18,6 +18,8 @@ _PORT_FIX: Final = "use --socket, --private-network or --auto-port, or --update-
 _CONTAINER_FIX: Final = "use a network other than host, or --update-order stop-first"
 # As in the names from mkdtemp: /tmp/pymp-3k1x_9qa/listener-0a8b2c7d.
 _TEMPORARY: Final = re.compile(r"(?:/var)?/tmp/[^/]*[-_.][A-Za-z0-9_]{6,}(?=/)")
+# As in localhost:80 or `nc -z localhost 8080`.
+_PORT: Final = re.compile(r":[0-9]{2}|\b[0-9]{4,5}\b")
 
 
 def contested_path(new: api.Task, old: api.Task, listeners: Listeners, port: int) -> str:
@@ -25,28 +27,40 @@ def contested_path(new: api.Task, old: api.Task, listeners: Listeners, port: int
 
     `port` is the port that the node allocated for the old task.
     """
-    values, new_text, old_text = options.of_task(new), _text(new), _text(old)
-    # A program with another way to get its clients has such a socket for its administrator.
-    is_auxiliary = (
-        bool(values.socket)
-        or port in listeners.ports
-        or (values.private_network and listeners.ports)
-    )
+    new_text, old_text = _text(new), _text(old)
     for path in sorted(listeners.paths):
-        if UnixAddress(path) in values.socket:
-            continue
+        if UnixAddress(path) in options.of_task(new).socket:
+            continue  # The node passes this socket to both tasks.
         if _mentions(new_text, path):
             return path
-        has_moved = _mentions(old_text, path)
-        temporary = _TEMPORARY.match(path)
-        is_unique = (
-            old.id in path
-            or any(_mentions(path, number) for number in (*listeners.pids, port) if number)
-            or (temporary and temporary[0] not in new_text)
-        )
-        if not (is_auxiliary or has_moved or is_unique):
+        if _mentions(old_text, path):
+            continue  # The new spec has another path in its place.
+        # Neither spec names the path, so the program has chosen it.
+        if _has_other_address(new, listeners, port):
+            continue  # The socket is only for the program's administrator.
+        if not _is_unique(path, old, listeners, port) and not _is_temporary(path, new_text):
             return path
     return ""
+
+
+def _has_other_address(new: api.Task, listeners: Listeners, port: int) -> bool:
+    """Return whether clients reach the program at an address that the node provides."""
+    values = options.of_task(new)
+    if values.socket or port in listeners.ports:
+        return True
+    return values.private_network and bool(listeners.ports)
+
+
+def _is_unique(path: str, old: api.Task, listeners: Listeners, port: int) -> bool:
+    """Return whether the path has the task's ID, one of its PIDs or its allocated port."""
+    numbers = [number for number in (*listeners.pids, port) if number]
+    return old.id in path or any(_mentions(path, number) for number in numbers)
+
+
+def _is_temporary(path: str, spec_text: str) -> bool:
+    """Return whether the path is in a directory with a random name that the spec lacks."""
+    directory = _TEMPORARY.match(path)
+    return directory is not None and directory[0] not in spec_text
 
 
 def fixed_ports(new: api.Task, old: api.Task, listeners: Listeners, port: int) -> frozenset[int]:
@@ -64,12 +78,17 @@ def checked_ports(task: api.Task, ports: Collection[int]) -> frozenset[int]:
 
 
 def may_check_fixed_port(task: api.Task) -> bool:
+    """Return whether the task's health command has a number that looks like a port."""
     text = " ".join(task.spec.container.healthcheck.test)
-    return re.search(r":[0-9]{2}|\b[0-9]{4,5}\b", text) is not None
+    return _PORT.search(text) is not None
 
 
 def missing_ports(task: api.Task, ports: frozenset[int], own: Listeners, port: int) -> list[int]:
-    """Return the ports that a started task has yet to open, unless it uses other addresses."""
+    """Return those of the old task's ports that a started task has yet to open.
+
+    `own` has the started task's addresses, and `port` is its allocated port. If it seems to use
+    other addresses than the old task, only the ports that its health command names are required.
+    """
     missing = ports - own.ports.keys()
     has_others = (
         bool(options.of_task(task).socket)
@@ -98,11 +117,16 @@ def port_error(ports: Collection[int], *, is_host_process: bool) -> str:
 
 
 def _text(task: api.Task) -> str:
+    """Join the parts of a spec that can name an address."""
     container = task.spec.container
     parts = (container.command, container.args, container.env, container.healthcheck.test)
     return " ".join([container.dir, *(word for part in parts for word in part)])
 
 
 def _mentions(text: str, value: str | int) -> bool:
-    before, after = (r"(?<!\d)", r"(?!\d)") if isinstance(value, int) else ("", r"(?![\w.-])")
-    return re.search(before + re.escape(str(value)) + after, text) is not None
+    """Return whether the text has the whole number or path, and not only a part of another."""
+    if isinstance(value, int):
+        pattern = rf"(?<!\d){value}(?!\d)"
+    else:
+        pattern = re.escape(value) + r"(?![\w.-])"
+    return re.search(pattern, text) is not None

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from functools import partial
 from itertools import islice
 from random import Random
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from swarmd import api
 from swarmd.api import services, supervisor_programs, tasks, times
@@ -38,6 +38,12 @@ _DEPENDENCY_POLL_SECONDS: Final = 1.0
 _MAX_DELETED_RESTARTS: Final = 100  # per rollback commit; the rest are shut down instead
 
 
+class _PlannedStep(NamedTuple):
+    service: api.Service
+    step: Step
+    changes: list[Change]
+
+
 class Updater(TimedLoop):
     """The loop that applies updates, with one Rollout per service."""
 
@@ -45,8 +51,8 @@ class Updater(TimedLoop):
         super().__init__(store, clock, rng)
         self._rollouts: dict[str, Rollout] = {}
         self._requested: set[str] = set()
-        self._abandoned: set[str] = set()
-        self._touched: dict[str, set[Key]] = {}
+        self._abandoned: set[str] = set()  # the services to load again at the next resync
+        self._touched: dict[str, set[Key]] = {}  # the slots to read again, by service
         self._observing_since = 0.0
         self._ranks: dict[str, supervisor_programs.Rank] = {}
         self._waiting: set[str] = set()  # the programs that wait for a lower priority's update
@@ -86,26 +92,49 @@ class Updater(TimedLoop):
 
     async def reconcile(self) -> None:
         now = self.clock.now()
-        planned: list[tuple[api.Service, Step, list[Change]]] = []
+        planned: list[_PlannedStep] = []
         due = await self._refresh_rollouts(now)
         for service_id in sorted(due | self._take_turns()):
             if (rollout := self._rollouts.get(service_id)) is not None:
                 with self._abandon_on_fault(service_id):
                     step = rollout.step(now)
                     if changes := self._advance(rollout, step, now):
-                        planned.append((rollout.service, step, changes))
+                        planned.append(_PlannedStep(rollout.service, step, changes))
         if planned:
-            results = iter(await self.commit([item for *_, part in planned for item in part]))
-            for service, step, changes in planned:
-                self._requeue(service, step, list(islice(results, len(changes))))
+            await self._commit_steps(planned)
+
+    async def _commit_steps(self, planned: Sequence[_PlannedStep]) -> None:
+        """Commit the changes of all services together, and give each service its own results."""
+        results = await self.commit([change for item in planned for change in item.changes])
+        start = 0
+        for item in planned:
+            end = start + len(item.changes)
+            self._requeue(item.service, item.step, results[start:end])
+            start = end
 
     def _take_turns(self) -> set[str]:
-        """Update `_waiting`, and return the programs whose lower priorities have been updated."""
-        self._ranks = {key: rank for key, rank in self._ranks.items() if key in self._rollouts}
-        replacing = {k: rank for k, rank in self._ranks.items() if self._rollouts[k].is_replacing}
-        first = {rank.stack: rank for rank in sorted(set(replacing.values()), reverse=True)}
+        """Update `_waiting`, and return the programs that have stopped waiting.
+
+        Within a stack from a supervisord.conf, only the programs with the lowest rank among those
+        that have tasks to replace may proceed.
+        """
+        self._ranks = {
+            service_id: rank
+            for service_id, rank in self._ranks.items()
+            if service_id in self._rollouts
+        }
+        replacing = {
+            service_id: rank
+            for service_id, rank in self._ranks.items()
+            if self._rollouts[service_id].is_replacing
+        }
+        lowest: dict[str, supervisor_programs.Rank] = {}
+        for rank in replacing.values():
+            lowest[rank.stack] = min(rank, lowest.get(rank.stack, rank))
         waited = self._waiting
-        self._waiting = {key for key, rank in replacing.items() if rank != first[rank.stack]}
+        self._waiting = {
+            service_id for service_id, rank in replacing.items() if rank > lowest[rank.stack]
+        }
         return waited - self._waiting
 
     @contextmanager
@@ -114,7 +143,7 @@ class Updater(TimedLoop):
         with self.guard:
             yield
             return
-        self._abandon(service_id)
+        self._abandon(service_id)  # reached only if the guard has suppressed a fault
 
     def _abandon(self, service_id: str) -> None:
         self._rollouts.pop(service_id, None)
@@ -122,6 +151,7 @@ class Updater(TimedLoop):
         self._abandoned.add(service_id)
 
     async def _refresh_rollouts(self, now: float) -> set[str]:
+        """Read what has changed from the store, and return the services that need a step."""
         tx = self.store.view()
         requested, self._requested = self._requested, set()
         touched, self._touched = self._touched, {}
@@ -302,11 +332,9 @@ def _task_to_keep(slot: Slot) -> str:
     not restarted, in which case the result is "".
     """
     desired = slots.desired(slot)
-    return (
-        max(desired, key=lambda task: (tasks.is_running(task), task.status.state)).id
-        if desired
-        else ""
-    )
+    if not desired:
+        return ""
+    return max(desired, key=lambda task: (tasks.is_running(task), task.status.state)).id
 
 
 def _restore_previous_spec(service: api.Service) -> None:
@@ -332,17 +360,19 @@ def _is_unchanged(tx: ReadTx, service: api.Service) -> bool:
 
 
 def _observe_slot(tx: ReadTx, rollout: Rollout, key: Key, slot: Slot, now: float) -> None:
-    if services.is_global(rollout.service) and not hosts.accepts_updates(
-        tx, rollout.service, tx.nodes.get(str(key))
-    ):
-        if (node := tx.nodes.get(str(key))) and node.status.state != api.NodeStatus.State.READY:
-            rollout.observe_down_node(key, slot)
-            return
-        slot = []  # a paused node keeps its task; the orchestrator clears other nodes
-    if canaries.is_active(rollout.service) and not canaries.includes(rollout.service, key):
+    """Pass a slot to the rollout, without the tasks that the update must leave alone."""
+    service = rollout.service
+    if services.is_global(service):
+        node = tx.nodes.get(str(key))
+        if not hosts.accepts_updates(tx, service, node):
+            if node and node.status.state != api.NodeStatus.State.READY:
+                rollout.observe_down_node(key, slot)
+                return
+            slot = []  # a paused node keeps its task; the orchestrator clears other nodes
+    if canaries.is_active(service) and not canaries.includes(service, key):
         slot = []
-    if services.rolling_back(rollout.service):
-        slot = [task for task in slot if not _predates_clock_correction(task, rollout.service, now)]
+    if services.rolling_back(service):
+        slot = [task for task in slot if not _predates_clock_correction(task, service, now)]
     rollout.observe(key, slot, tx.nodes.get, is_absent=outages.awaited_node(tx, slot) is not None)
 
 
