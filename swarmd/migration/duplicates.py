@@ -140,5 +140,5 @@ def _conflict_note(key: str, names: dict[str, str], subject: str, other: str) ->
     return ImportNote(
         subject,
         f"shares {address} on network {names.get(network_id, network_id)} with {other}: it keeps"
-        f" running, and `swarmctl {subject.replace(' ', ' restart ', 1)}` assigns a new address",
+        f" running, and `swarmd restart {subject.partition(' ')[2]}` assigns a new address",
     )

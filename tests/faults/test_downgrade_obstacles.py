@@ -53,7 +53,7 @@ def test_advice_clears_each_obstacle(tmp_path):
         proxy = "proxy enable --constraint=node.role==worker --trusted-proxy=127.0.0.1"
         node.ctl(*proxy.split(), "--proxy-protocol")  # it is stored, but no node opens the ports
         data, variables, replica, protocol = obstacles("0.5.0")
-        follow(node, data, "swarmctl service stop")
+        follow(node, data, "swarmd stop")
         assert "replica web.2 would start again: start it" in replica
         ctl("start web.2")
         assert "update secret app with plain" in variables

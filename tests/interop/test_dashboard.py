@@ -106,7 +106,7 @@ def test_service_can_be_stopped_and_started(node, page):
         button = f"{buttons}.find(button => button.textContent === '{action}')"
         page.wait(button, 60)
         page.run(f"{button}.click()")
-        assert page.text("#command") == f"swarmctl service {action.lower()} ticker"
+        assert page.text("#command") == f"swarmd {action.lower()} ticker"
         page.click("#confirm")
         page.wait("!document.querySelector('#action-dialog').open", 60)
         page.wait(f"{row('ticker')}.textContent.includes('{expected}')", 60)

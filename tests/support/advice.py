@@ -1,7 +1,7 @@
 """Run the command that a message recommends.
 
     error = node.ctl("service", "restart", "web").stderr
-    follow(node, error, "swarmctl service start")    # runs `swarmctl service start web`
+    follow(node, error, "swarmd start")    # runs `swarmd start web`
 
 tests/unit/test_advice.py requires such a call for each command that a message can recommend.
 """

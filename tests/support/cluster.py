@@ -139,7 +139,8 @@ class RealNode:
 
     def argv(self, command: str = "run", *options: str) -> list[str]:
         args = [sys.executable, "-m", "swarmd", command, f"--state-dir={self.state_dir}"]
-        if command in {"run", "start"}:
+        names_program = bool(options) and not options[0].startswith("-")
+        if command in {"run", "start"} and not names_program:
             args += [f"--listen-control-api={self.socket}", f"--listen-remote-api={self.remote}"]
             args += self.options
         return [*args, *options]

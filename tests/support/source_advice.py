@@ -16,7 +16,6 @@ REPORTS = {
     "swarmctl node inspect": "Availability",
     "swarmctl node ls": "Ready",
     "swarmctl node ps": "web.1",
-    "swarmctl service logs": "hello",
     "swarmctl service ps": "web.1",
     "swarmctl status": "web",
     "swarmctl upload ls": "NAME",

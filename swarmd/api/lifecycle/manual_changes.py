@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from swarmd import api
-from swarmd.api import services, tasks
+from swarmd.api import labels, services, tasks
 from swarmd.api.display.words import counted
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies, stopping
@@ -112,7 +112,7 @@ def _hold_jobs(
             held.add(name)
             result.notes.append(
                 f"{name} does not run while the services that it may need are stopped:"
-                " `swarmctl stack start` runs it"
+                f" `swarmd start {spec.annotations.labels.get(labels.STACK, name)}` runs it"
             )
 
 
@@ -135,7 +135,7 @@ def _describe(declared: api.ServiceSpec, spec: api.ServiceSpec, service: api.Ser
             if current.stopped
             else ("keeps running", "started", "stop")
         )
-        hint = f"`swarmctl service {undo} {name}` {undo}s it"
+        hint = f"`swarmd {undo} {name}` {undo}s it"
         return f"{name} {state}, because it was {action} manually: {hint}"
     new = scale_of(spec)
     if current.stopped not in (deployed.stopped, new.stopped):

@@ -27,7 +27,9 @@ def to_stop(
 def describe_completed(service: api.Service) -> str:
     """Return the text that follows the name of a service for which `to_start` has no spec."""
     name = service.spec.annotations.name
-    command = f"swarmctl service {'run' if services.is_job(service) else 'restart'} {name}"
+    command = (
+        f"swarmctl service run {name}" if services.is_job(service) else f"swarmd restart {name}"
+    )
     return f"has already completed: `{command}` runs it again"
 
 

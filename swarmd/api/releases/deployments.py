@@ -87,5 +87,5 @@ def describe_kept(stack: str, history: Sequence[StackRevision]) -> str:
     return (
         f"the last failed deployment left nothing to undo, so {stack} stays at revision"
         f" {current.number}; to go further back, see `swarmctl stack history {stack}` and run"
-        f" `swarmctl stack rollback --to {earlier[-1] if earlier else 'REVISION'} {stack}`"
+        f" `swarmd rollback --to {earlier[-1] if earlier else 'REVISION'} {stack}`"
     )

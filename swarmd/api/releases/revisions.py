@@ -84,6 +84,6 @@ def rollback_warnings(service: api.Service) -> list[str]:
     message = (
         f"this rollback only undoes a restart, so {name} keeps its current settings; to return to"
         f" an earlier release, see `swarmctl service history {name}` and run"
-        f" `swarmctl service rollback --to REVISION {name}`"
+        f" `swarmd rollback --to REVISION {name}`"
     )
     return [message]

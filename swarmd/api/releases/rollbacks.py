@@ -86,7 +86,4 @@ def _previous_revision(service: api.Service, history: Sequence[Revision]) -> Rev
 
 
 def _advice(name: str, number: object = "REVISION") -> str:
-    return (
-        f"see `swarmctl service history {name}` and run"
-        f" `swarmctl service rollback --to {number} {name}`"
-    )
+    return f"see `swarmctl service history {name}` and run `swarmd rollback --to {number} {name}`"

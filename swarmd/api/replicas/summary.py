@@ -226,7 +226,7 @@ RULES: Final[tuple[Rule, ...]] = (
         "It is stopped",
         lambda s: stopping.is_stopped(s.service.spec),
         State.STOPPED,
-        lambda s: f"run `swarmctl service start {s.name}`",
+        lambda s: f"run `swarmd start {s.name}`",
     ),
     Rule(
         "It is scaled to zero",

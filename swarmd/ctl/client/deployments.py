@@ -148,7 +148,7 @@ class Starter:
             else:
                 name = response.migration
                 self._announce(
-                    f"{name} is still running", f"interrupt it with `swarmctl service stop {name}`"
+                    f"{name} is still running", f"interrupt it with `swarmd stop {name}`"
                 )
                 await asyncio.sleep(_POLL_SECONDS)
 

@@ -42,7 +42,7 @@ async def find_task(control: Control, target: str) -> api.Task:
         name = service.spec.annotations.name
         raise FailedPreconditionError(
             f"service {name} has no running task: to run a command from its definition, use"
-            f" `swarmctl exec --one-off {name} COMMAND`"
+            f" `swarmd exec --one-off {name} COMMAND`"
         )
     return best
 

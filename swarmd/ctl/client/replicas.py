@@ -56,4 +56,4 @@ async def selected_tasks(control: Control, selection: Selection) -> list[api.Tas
 def require_started(service: api.Service) -> None:
     if stopping.is_stopped(service.spec):
         name = display_name(service)
-        raise FailedPreconditionError(f"{name} is stopped: run `swarmctl service start {name}`")
+        raise FailedPreconditionError(f"{name} is stopped: run `swarmd start {name}`")

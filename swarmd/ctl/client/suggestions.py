@@ -11,7 +11,17 @@ from swarmd.api.labels import STACK
 from swarmd.errors import NotFoundError, SwarmError
 from swarmd.rpc.lists import read_list
 
-_STACK_COMMANDS: Final = ("history", "logs", "ps", "remove", "restart", "rollback", "start", "stop")
+_STACK_COMMANDS: Final = {
+    "history": "swarmctl stack history",
+    "logs": "swarmd logs",
+    "ps": "swarmctl stack ps",
+    "remove": "swarmd rm",
+    "restart": "swarmd restart",
+    "rollback": "swarmd rollback",
+    "start": "swarmd start",
+    "stop": "swarmd stop",
+}
+"""The command that does for a stack what each `swarmctl service` command does for a service."""
 
 
 async def describe_error(pages: Any, error: SwarmError) -> str:
@@ -31,7 +41,7 @@ def suggest(typed: str, stacks: Mapping[str, str], command: str) -> str:
     """Return a hint for a name, or "". `stacks` maps the name of each service to its stack."""
     name, dot, replica = typed.lower().replace(":", "_").partition(".")  # as in GROUP:PROGRAM
     hints = [
-        f"for the whole stack, run `swarmctl stack {command} {stack}`"
+        f"for the whole stack, run `{_STACK_COMMANDS[command]} {stack}`"
         if command in _STACK_COMMANDS
         else f"list the stack's services with `swarmctl stack services {stack}`"
         for stack in sorted(set(stacks.values()))

@@ -64,7 +64,7 @@ def split_argument(argument: str) -> tuple[str, str]:
     task, colon, path = argument.partition(":")
     if argument in ("", "-"):
         raise click.UsageError(
-            "A path is required. For standard input or output, run tar or cat with swarmctl exec."
+            "A path is required. For standard input or output, run tar or cat with `swarmd exec`."
         )
     if not (colon and task) or "/" in task:
         return "", argument

@@ -27,9 +27,7 @@ _DEFAULT_ENVIRONMENT: Final = {
     "PATH": "/usr/bin:/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin",
     "SHELL": "/bin/sh",
 }
-_NO_MAIL: Final = (
-    f"no mail is sent; use `swarmctl service logs` and the label {labels.CRON_ON_FAILURE}"
-)
+_NO_MAIL: Final = f"no mail is sent; use `swarmd logs NAME` and the label {labels.CRON_ON_FAILURE}"
 # Variables that cron itself interprets.
 _CRON_VARIABLES: Final = {
     "MAILTO": _NO_MAIL,

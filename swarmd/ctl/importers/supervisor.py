@@ -283,7 +283,7 @@ def other_sections(config: Config, handled: tuple[str, ...] = ()) -> Iterator[No
     daemon.accept("nocleanup", supervisor_logging.DISABLED)
     hints = {
         "directory umask": "supervisord ignores it with nodaemon=true",
-        "childlogdir": "the node stores the output; use `swarmctl service logs`",
+        "childlogdir": "the node stores the output; use `swarmd logs NAME`",
         "strip_ansi": "log files keep their color codes; `tail` and `swarmd status` omit them",
         "files": "supervisord ignores [include] in an included file",
     }

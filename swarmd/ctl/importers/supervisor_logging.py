@@ -13,7 +13,7 @@ HINTS: Final = {
     "std???_capture_maxbytes std???_events_enabled": "output creates no Supervisor events",
     "std???_syslog": "a service has only one log driver, which writes the log file",
     "std???_logfile": "only one log driver and absolute paths of regular files are supported;"
-    " use `swarmctl service logs`",
+    " use `swarmd logs NAME`",
     "std???_logfile_*": "both streams use the size limit in `logging.options`",
 }
 DISCARDED: Final = ("none", "off", "/dev/null")

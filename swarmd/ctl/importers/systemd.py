@@ -86,7 +86,7 @@ _HINTS: Final = {
     "PermissionsStartOnly": "all commands run with the service's user and protections",
     "WatchdogSignal": "a task whose watchdog expires gets its stop signal",
     "PIDFile GuessMainPID": "swarmd tracks processes without a PID file",
-    "Standard[OE]* Syslog*": "the output goes to one log driver and to `swarmctl service logs`",
+    "Standard[OE]* Syslog*": "the output goes to one log driver and to `swarmd logs NAME`",
     "StartLimit*": "crash loops back off; set restart_policy.max_attempts for a limit",
     "OnFailure": f"a scheduled job can use the label {labels.CRON_ON_FAILURE}",
     "RequiresMountsFor Condition* Assert*": "the service starts without this check",

@@ -167,7 +167,7 @@ def _suggest_commands(service: api.Service) -> Mapping[str, str]:
         commands[f"swarmctl service update --force {name}"] = "try again"
     commands[f"swarmctl explain {name}"] = "show details"
     if not can_roll_back and not rolled_back:
-        commands[f"swarmctl service rm {name}"] = "remove the service"
+        commands[f"swarmd rm {name}"] = "remove the service"
     return commands
 
 

@@ -153,7 +153,7 @@ def _describe(option: Option) -> str:
 
 def _describe_fix(option: Option, spec: api.ServiceSpec) -> str:
     if option is _SAFE_IF_STOPPED:
-        return f"run `swarmctl service stop {spec.annotations.name}`"
+        return f"run `swarmd stop {spec.annotations.name}`"
     if option is options.ENV_FORMAT_2:
         references = secret_env.env_file_references(spec)
         names = ", ".join(name for name in references if secret_env.expands(references[name]))

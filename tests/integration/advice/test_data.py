@@ -34,7 +34,7 @@ def test_moving_back_to_a_stale_copy(node, other):
 
 def test_deleting_data_that_is_in_use(node, other):
     create(node, "used", on="two")
-    follow(node, refusal(node, "data rm used.1 two"), "swarmctl service stop")
+    follow(node, refusal(node, "data rm used.1 two"), "swarmd stop")
     ctl(node, "data rm used.1 two")
     assert not directory(other, "used").exists()
 

@@ -18,5 +18,5 @@ def test_report(node, command, expected):
     for line in {line for line in recommendations() if signature(line) == command}:
         name = "web" if " service " in line else "one"
         omitted = [name] if " service " in line and line == command else []
-        text = "hello" if line == "swarmd logs all" else expected
-        assert text in follow(node, f"`{line}`", command, *omitted, VALUE=name)
+        text = "hello" if line.startswith("swarmd logs ") else expected
+        assert text in follow(node, f"`{line}`", command, *omitted, VALUE=name, NAME="web")

@@ -33,8 +33,8 @@ def test_stopped_service(node):
     create(node, "stopped", "--env=WORD=hello")
     ctl(node, "service stop stopped")
     error = refusal(node, "exec stopped true")
-    assert "WORD=hello" in follow(node, error, "swarmctl exec --one-off", COMMAND="env")
-    follow(node, refusal(node, "service restart stopped"), "swarmctl service start")
+    assert "WORD=hello" in follow(node, error, "swarmd exec --one-off", COMMAND="env")
+    follow(node, refusal(node, "service restart stopped"), "swarmd start")
     wait_replicas(node, "stopped", "1/1")
 
 
@@ -49,7 +49,7 @@ def test_completed_job(node, tmp_path):
 def test_running_a_service_that_is_not_a_job(node):
     create(node, "daemon")
     before = ctl(node, "service ps -q -f desired-state=running daemon")
-    follow(node, refusal(node, "service run daemon"), "swarmctl service restart")
+    follow(node, refusal(node, "service run daemon"), "swarmd restart")
     assert ctl(node, "service ps -q -f desired-state=running daemon") not in ("", before)
 
 
@@ -98,7 +98,7 @@ def test_rollback_after_an_automatic_rollback(node):
     assert node.ctl("service", "update", *flags, "undo").returncode == 1
     warning = ctl(node, "service rollback undo")
     assert "\n1 " in follow(node, warning, "swarmctl service history")
-    follow(node, warning, "swarmctl service rollback --to")
+    follow(node, warning, "swarmd rollback --to")
     assert variables(node, "undo") == '["V=1"]'
 
 

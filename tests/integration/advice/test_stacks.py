@@ -17,10 +17,24 @@ def test_stack_name_in_a_service_command(node, tmp_path):
     ctl(node, f"{write_release(tmp_path, 1)} named")
     error = refusal(node, "service inspect named")
     assert "named_web" in follow(node, error, "swarmctl stack services")
-    follow(node, refusal(node, "service stop named"), "swarmctl stack stop")
+    assert "named_web.1" in follow(node, refusal(node, "service ps named"), "swarmctl stack ps")
+    follow(node, refusal(node, "service stop named"), "swarmd stop")
     wait_replicas(node, "named_web", "0/")
-    follow(node, refusal(node, "stack restart named"), "swarmctl stack start")
+    follow(node, refusal(node, "stack restart named"), "swarmd start")
     wait_replicas(node, "named_web", "1/1")
+    follow(node, refusal(node, "service rm named"), "swarmd rm")
+    assert "named_web" not in ctl(node, "service ls")
+
+
+def test_rotation_after_a_failed_deployment(node, tmp_path):
+    key, secret = tmp_path / "key", tmp_path / "secret.yml"
+    key.write_text("old")
+    secret.write_text("secrets: {key: {file: key}}\nservices: {web: {secrets: [key]}}")
+    ctl(node, f"{write_release(tmp_path, 1)} -c {secret} keyed")
+    refusal(node, f"{write_release(tmp_path, 2, migration='false')} -c {secret} keyed")
+    key.write_text("new")
+    follow(node, refusal(node, f"secret update keyed_key {key}"), "swarmd rollback")
+    ctl(node, f"secret update keyed_key {key}")
 
 
 def test_failed_migration(node, tmp_path):
@@ -56,8 +70,8 @@ def test_deployment_behind_another_one(node, tmp_path):
             try:
                 notice = next(line for line in second.stderr if "deployment cancel" in line)
                 follow(node, notice, "swarmctl deployment cancel")
-                notice = next(line for line in second.stderr if "service stop" in line)
-                follow(node, notice, "swarmctl service stop")
+                notice = next(line for line in second.stderr if "swarmd stop" in line)
+                follow(node, notice, "swarmd stop")
                 assert second.wait() == 0, second.stderr.read()
             finally:
                 first.kill()

@@ -107,7 +107,7 @@ def test_move_keeps_files_owners_and_source_and_can_be_repeated(one, two):
     errors = refusal(one, "data", "move", "db.1", "one")
     assert "swarmctl data rm db.1 one" in errors
     assert "--no-copy" not in errors
-    assert "swarmctl service stop db" in refusal(one, "data", "rm", "db.1", "two")
+    assert "swarmd stop db" in refusal(one, "data", "rm", "db.1", "two")
     for host in ("one", "two"):
         ctl(one, "data", "rm", "db.1", host)
         ctl(one, "data", "move", "db.1", host)
@@ -316,4 +316,4 @@ def test_global_service_has_a_directory_on_each_node(one, two):
     wait(lambda: listed(one, "each") == {"one": "current", "two": "current"})
 
     assert "is global" in refusal(one, "data", "move", "each.0", "two")
-    assert "service stop each" in refusal(one, "data", "rm", "each.0", "two")
+    assert "swarmd stop each" in refusal(one, "data", "rm", "each.0", "two")

@@ -29,6 +29,7 @@ def test_failed_first_migration_is_reported_with_its_output(node, tmp_path):
     assert "exited with 3\n  | no database\nThe deployment of first failed\n" in stderr
     assert "swarmctl stack deploy -c FILE first" in stderr
     assert "service rm" not in stderr
+    assert "swarmd rm" not in stderr
     assert "stack rollback" not in stderr
     (tmp_path / "ready").touch()
     assert "Retrying service first_migrate" in ctl(node, f"{deploy} first").stdout
@@ -147,7 +148,7 @@ def test_cancelled_deployment_keeps_its_migration_until_it_is_stopped(node, tmp_
     ctl(node, "deployment cancel hung")
     assert "cancelled by" in ctl(node, "deployment attach hung", 1).stderr
     deploy = f"{write_release(tmp_path, 2)} --lock-timeout 0 hung"
-    assert "interrupt it with `swarmctl service stop hung_migrate`" in ctl(node, deploy, 1).stderr
+    assert "interrupt it with `swarmd stop hung_migrate`" in ctl(node, deploy, 1).stderr
     ctl(node, "service stop hung_migrate")
     assert "undoes the manual stop of hung_migrate" in ctl(node, deploy).stderr
 
@@ -192,7 +193,7 @@ def test_rollback_after_a_client_error_changes_nothing(node, tmp_path):
     for flags, status in ((f"-c {tmp_path}/bad.yml", 1), ("-c", 2)):
         ctl(node, f"{deploy} safe")
         ctl(node, f"stack deploy {flags} safe", status)
-        assert "`swarmctl stack rollback --to 1 safe`" in ctl(node, "stack rollback safe").stderr
+        assert "`swarmd rollback --to 1 safe`" in ctl(node, "stack rollback safe").stderr
         assert ["1", "2"] == served(tmp_path)
     ctl(node, "stack rollback --to 1 safe")
     wait(lambda: served(tmp_path)[-1] == "1", "the first release")

@@ -45,7 +45,7 @@ def test_working_release_and_secret_survive_upgrades_and_downgrades(tmp_path):
         node.use(old)  # only the client
         ctl(node, release(tmp_path, 2, "false"), 1)
         expect("service scale shop_web=2", "1b")
-        assert "swarmctl stack rollback shop" in ctl(node, rotation("c"), 1).stderr
+        assert "swarmd rollback shop" in ctl(node, rotation("c"), 1).stderr
         ctl(node, "stack rollback shop")
         expect(rotation("c"), "1c")
 

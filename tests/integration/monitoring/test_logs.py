@@ -228,8 +228,8 @@ def test_stack_logs_show_only_the_services_of_the_stack(node: RealNode):
         *((f"{verb} api", "did you mean shop_api?") for verb in ("ps", "service logs", "stats")),
         ("service scale api=2", "did you mean shop_api?"),
         ("service restart api.1", "did you mean shop_api.1?"),
-        ("service restart shop_*", "for the whole stack, run `swarmctl stack restart shop`"),
-        ("service logs shop", "for the whole stack, run `swarmctl stack logs shop`"),
+        ("service restart shop_*", "for the whole stack, run `swarmd restart shop`"),
+        ("service logs shop", "for the whole stack, run `swarmd logs shop`"),
     ],
 )
 def test_unknown_service_has_a_suggestion(node: RealNode, command: str, hint: str):

@@ -76,7 +76,7 @@ def test_streams_and_exit_code(node):
         (["web", "no-such-program"], 127, b"cannot run no-such-program"),
         (["-w", "/missing", "web", "true"], 126, b"cannot enter /missing"),
         (["web", "sh", "-c", "kill -TERM $$"], 143, b""),
-        (["idle", "true"], 1, b"swarmctl exec --one-off idle"),
+        (["idle", "true"], 1, b"swarmd exec --one-off idle"),
     ],
 )
 def test_failure(node, arguments, code, message):

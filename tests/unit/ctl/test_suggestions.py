@@ -12,7 +12,7 @@ STACKS = {"shop_web": "shop", "blog_web": "blog", "blog_blog": "blog", "shop_old
     [
         ("WEB", "ps", "did you mean blog_web or shop_web?"),
         ("shop:web", "ps", "did you mean shop_web?"),
-        ("shop:*", "stop", "for the whole stack, run `swarmctl stack stop shop`"),
+        ("shop:*", "stop", "for the whole stack, run `swarmd stop shop`"),
         ("shop", "scale", "list the stack's services with `swarmctl stack services shop`"),
         (
             "blog",

@@ -96,7 +96,7 @@ def test_tasks_with_same_address_are_kept_and_newer_is_reported(front):
     store, notes = resolve(networks=[front], services=[web, db], tasks=tasks)
     assert tasks == list(store.tasks)
     assert "service web: shares 10.0.1.5 on network front with a task of service db" in notes
-    assert "`swarmctl service restart web`" in notes
+    assert "`swarmd restart web`" in notes
 
 
 def test_running_task_takes_precedence_over_virtual_ip(front):

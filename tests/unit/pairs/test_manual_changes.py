@@ -141,7 +141,7 @@ def test_deployment_only_reports_a_program_that_had_started_and_never_restarts()
         await cluster.deploy(spec)
         assert await cluster.new_starts() == {"web": 1}
         (note,) = await cluster.deploy(spec)
-        assert "`swarmctl service start web` starts it" in note
+        assert "`swarmd start web` starts it" in note
         assert await cluster.new_starts(5) == {}
 
     simulate(script)

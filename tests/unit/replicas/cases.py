@@ -185,7 +185,7 @@ CASES = {
     "job has nothing to do": well(job(0), [], "complete"),
     "between runs": well(scheduled(9, ""), [Run(S.COMPLETE)], "scheduled"),
     "run misses one time": well(scheduled(3700), [up(3700)]),
-    "stopped": well(stopped(), [], "stopped: run `swarmctl service start web`"),
+    "stopped": well(stopped(), [], "stopped: run `swarmd start web`"),
     "its stack is stopped": well(
         web(), [Run(S.READY, err=STACK_STOPPED)], f"stopped: {STACK_STOPPED}"
     ),

@@ -210,8 +210,7 @@ def find_removable(tx: ReadTx, replica: str, node: str) -> DataCopy:
     if is_wanted and _state(tx, record, copy) == "current":
         service = " ".join(s.spec.annotations.name for s in data_records.services_of(tx, replica))
         raise FailedPreconditionError(
-            f"{replica} uses its data on {copy.hostname}: run `swarmctl service stop {service}`"
-            " first"
+            f"{replica} uses its data on {copy.hostname}: run `swarmd stop {service}` first"
         )
     if _may_be_only_copy(tx, record, copy):
         raise FailedPreconditionError(

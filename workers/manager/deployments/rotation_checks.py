@@ -48,7 +48,7 @@ def check_release(
         raise FailedPreconditionError(
             f"cannot update {kind} {rotation.subject}: stack {history.name} still has the specs"
             f" of failed revision {failed[0].number}, which this update would roll out; first run"
-            f" `swarmctl stack rollback {history.name}`, or deploy a release that works"
+            f" `swarmd rollback {history.name}`, or deploy a release that works"
         )
 
 

@@ -252,9 +252,7 @@ def _evaluate(
     }:
         current = [_as_completed(task) if task.id in exited else task for task in current]
         name = service.spec.annotations.name
-        warning = (
-            f"{name} has exited and is not restarted: `swarmctl service start {name}` starts it"
-        )
+        warning = f"{name} has exited and is not restarted: `swarmd start {name}` starts it"
     absent = outages.absent_slots(tx, service)
     absent = {slot: node for slot, node in absent.items() if str(slot) not in down}
     # A new release has to run somewhere to count as working. A restored one has done so before.

@@ -103,7 +103,7 @@ class DataChanges:
 
     def _commands(self, old: str, new: str) -> Iterator[str]:
         for service in filter(services.is_per_node, data_records.services_of(self._tx, old)):
-            yield f"swarmctl service stop {service.spec.annotations.name}"
+            yield f"swarmd stop {service.spec.annotations.name}"
         yield f"swarmctl data rename {old} {new}"
 
     def _pairs(self) -> Iterator[tuple[ReplicaData, str]]:

@@ -20,7 +20,7 @@ function availableActions(kind, target) {
     ];
   }
   if (target.state === "stopped") {
-    return [["start", `Start ${target.name}?`, () => `swarmctl service start ${target.name}`]];
+    return [["start", `Start ${target.name}?`, () => `swarmd start ${target.name}`]];
   }
   return [
     target.scales && [
@@ -31,13 +31,13 @@ function availableActions(kind, target) {
     [
       "restart",
       `Start a rolling restart of ${target.name}?`,
-      () => `swarmctl service restart ${target.name}`,
+      () => `swarmd restart ${target.name}`,
     ],
     ["roll back", `Roll back ${target.name}?`, () => `swarmctl service rollback ${target.name}`],
     target.stops && [
       "stop",
       `Stop all tasks of ${target.name}? You can start the service again later.`,
-      () => `swarmctl service stop ${target.name}`,
+      () => `swarmd stop ${target.name}`,
     ],
   ].filter(Boolean);
 }
@@ -61,7 +61,7 @@ export function drawActions(container, kind, target) {
 
 export function createRollbackButton(name, revision) {
   const element = createElement("button", "Roll back to this");
-  const command = () => `swarmctl stack rollback --to ${revision} ${name}`;
+  const command = () => `swarmd rollback --to ${revision} ${name}`;
   element.onclick = () =>
     confirmAction("roll back stack", `Roll back ${name}?`, command, { id: name, name, revision });
   return element;

@@ -71,7 +71,7 @@ class HostExecs:
             raise HttpError(409, f"container {task.id} is not running")
         if not call.host.is_manager():
             raise HttpError(
-                501, f"exec in a host process needs a manager: run `swarmctl exec {task.id}` on one"
+                501, f"exec in a host process needs a manager: run `swarmd exec {task.id}` on one"
             )
         body = await call.request.json()
         request = _parse_request(body)

@@ -57,7 +57,7 @@ def _check_runnable(service: api.Service, schedule: Schedule | None) -> None:
     name = service.spec.annotations.name
     if schedule is None and not services.is_job(service):
         raise FailedPreconditionError(
-            f"{name} is not a job and has no schedule: use `swarmctl service restart {name}` to"
+            f"{name} is not a job and has no schedule: use `swarmd restart {name}` to"
             " restart its tasks"
         )
     require_started(service)

@@ -95,7 +95,7 @@ def _reload_signal(service: api.Service, task: api.Task) -> int:
     alternative = " or --reload-command" if tasks.is_host_process(task) else ""
     raise FailedPreconditionError(
         f"{name} has no reload signal or command: set one with `swarmctl service update"
-        f" --reload-signal SIGNAL {name}`{alternative}, or run `swarmctl service restart {name}`"
+        f" --reload-signal SIGNAL {name}`{alternative}, or run `swarmd restart {name}`"
     )
 
 

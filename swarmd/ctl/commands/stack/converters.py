@@ -100,7 +100,7 @@ def _timezone(name: str) -> str:
     cls=SwarmCommand,
     examples="""
     swarmctl stack from-supervisor /etc/supervisor/supervisord.conf > shop.yml
-    swarmctl stack deploy -c shop.yml shop
+    swarmd deploy --name shop shop.yml
     """,
 )
 @click.argument("file", type=click.Path(path_type=Path), shell_complete=complete_files)

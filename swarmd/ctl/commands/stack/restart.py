@@ -49,7 +49,7 @@ async def restart(
             restarted.append(service)
     if not restarted:
         raise FailedPreconditionError(
-            f"{name} has only jobs and stopped services: use `swarmctl stack start {name}` or"
+            f"{name} has only jobs and stopped services: use `swarmd start {name}` or"
             " `swarmctl service run JOB`"
         )
     options, announce = (

@@ -142,7 +142,7 @@ async def test_rollback_after_a_failure_keeps_the_working_release(plane, failure
     for _ in range(2):
         rollback = await plane.run(action=Deployment.ROLLBACK)
         assert (Deployment.SUCCEEDED, [2, 2]) == (rollback.state, plane.versions())
-        assert "`swarmctl stack rollback --to 1 shop`" in rollback.warnings[0]
+        assert "`swarmd rollback --to 1 shop`" in rollback.warnings[0]
     await plane.run(action=Deployment.ROLLBACK, revision=1)
     assert [1, 1] == plane.versions()
 

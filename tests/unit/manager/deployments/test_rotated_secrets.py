@@ -108,7 +108,7 @@ async def test_rotation_is_refused_until_a_failed_release_is_rolled_back(plane, 
     await plane.run(*specs, timeout_seconds=6)
     for task in plane.running(plane.service("migrate")):
         await plane.report(task, State.COMPLETE)
-    with pytest.raises(FailedPreconditionError, match="`swarmctl stack rollback shop`"):
+    with pytest.raises(FailedPreconditionError, match="`swarmd rollback shop`"):
         await rotate(plane)
     await plane.run(action=Deployment.ROLLBACK)
     await rotate(plane)
