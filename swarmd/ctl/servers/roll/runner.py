@@ -14,6 +14,7 @@ from grpc import aio
 from swarmd import api
 from swarmd.api import nodes, times
 from swarmd.api.display.words import counted
+from swarmd.command_line.warning import warn
 from swarmd.concurrency import background, time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all
@@ -110,9 +111,8 @@ class _Runner:
         except (SwarmError, aio.AioRpcError) as error:
             await self._give_up()
             cause = from_rpc_error(error) if isinstance(error, aio.AioRpcError) else error
-            hook = "Its --after command is pending. " * bool(
-                self._job.after and self._position.node_id
-            )
+            is_hook_pending = self._job.after and self._position.node_id
+            hook = "Its --after command is pending. " if is_hook_pending else ""
             raise SwarmError(f"the roll stopped {self._place}: {cause}\n{hook}{_RESUME}") from None
         await retry(self._lock.delete, seconds)
         count = counted(len(self._position.finished), "node")
@@ -147,7 +147,7 @@ class _Runner:
             try:
                 await follow_changes(self._control, changes, seconds, quiet=True)
             except SwarmError as error:  # a cancelled move leaves its replica running
-                click.echo(printable_text(f"Warning: {error}"), err=True)
+                warn(printable_text(str(error)))
         await wait_until_clear(self._find_worsened, seconds)
 
     async def _give_up(self) -> None:
