@@ -262,7 +262,10 @@ def _has_unstored_specs(deployment: Deployment) -> bool:
 def _progress_interval(tx: ReadTx, deployment: Deployment) -> float:
     """Return the time between two reports to a client. Each report evaluates every task."""
     members = filter(None, (tx.services.get(member.service_id) for member in deployment.members))
-    replicas = sum(service.spec.replicated.replicas for service in members)
+    replicas = sum(
+        service.spec.replicated.replicas + service.spec.replicated_job.total_completions
+        for service in members
+    )
     return min(max(_MIN_WAIT_SECONDS, replicas * _WAIT_SECONDS_PER_REPLICA), _MAX_WAIT_SECONDS)
 
 

@@ -37,6 +37,37 @@ class JobPlan:
     shut_down: list[api.Task] = field(default_factory=list)
     drained: set[str] = field(default_factory=set)
     """The nodes of a global job that are up and drained."""
+    completed: Collection[int] = ()
+    """The slots of a replicated job that have a completed task."""
+
+
+def set_aside_completed(
+    service: api.Service, job_tasks: Sequence[api.Task]
+) -> tuple[set[int], Sequence[api.Task]]:
+    """Return the completed slots of a replicated job, and the tasks that may still need a decision.
+
+    These are the tasks that have not ended, and of the current iteration those in the other slots
+    and those with a failure that has not been handled.
+
+    A job is planned again after each completion, so this must be the only pass over all its tasks.
+    """
+    if not services.is_replicated_job(service):
+        return set(), job_tasks
+    iteration, done = services.job_iteration(service), api.TaskState.COMPLETE
+    completed = {
+        task.slot
+        for task in job_tasks
+        if task.status.state == done == task.desired_state and task.job_iteration.index == iteration
+    }
+    return completed, [
+        task
+        for task in job_tasks
+        if (state := task.status.state) < done
+        or (
+            task.job_iteration.index == iteration
+            and (task.slot not in completed or state > done >= task.desired_state)
+        )
+    ]
 
 
 def plan_replicated(
@@ -44,6 +75,7 @@ def plan_replicated(
     job_tasks: Sequence[api.Task],
     node_table: ReadTable[api.Node],
     kept: Collection[str] = (),
+    completed: Collection[int] = (),
 ) -> JobPlan:
     """Plan up to max_concurrent tasks at once, until there are total_completions."""
     current, plan = _split_iterations(service, job_tasks)
@@ -56,7 +88,8 @@ def plan_replicated(
     ]
     active = sum(map(_is_active, current)) - len(exhausted)
     spec = service.spec.replicated_job
-    free = (number for number in range(spec.total_completions) if number not in grouped)
+    plan.completed, taken = completed, {*grouped, *completed}
+    free = (number for number in range(spec.total_completions) if number not in taken)
     concurrency = min(spec.max_concurrent, spec.total_completions)
     # Older releases accepted jobs above the limit. Such a job gets no tasks.
     if concurrency <= services.MAX_TASKS:
@@ -108,11 +141,18 @@ def is_stalled(
 
 
 def plan(
-    tx: ReadTx, service: api.Service, job_tasks: Sequence[api.Task], kept: Collection[str] = ()
+    tx: ReadTx,
+    service: api.Service,
+    job_tasks: Sequence[api.Task],
+    completed: Collection[int],
+    kept: Collection[str] = (),
 ) -> JobPlan:
-    """Plan the next changes for a job. `kept` has the IDs of tasks that wait for a down node."""
+    """Plan the next changes for a job, given the results of `set_aside_completed`.
+
+    `kept` has the IDs of tasks that wait for a down node.
+    """
     if services.is_replicated_job(service):
-        return plan_replicated(service, job_tasks, tx.nodes, kept)
+        return plan_replicated(service, job_tasks, tx.nodes, kept, completed)
     changes = plan_global(tx, service, job_tasks)
     changes.shut_down = [task for task in changes.shut_down if task.id not in kept]
     return changes
@@ -124,7 +164,9 @@ def result(service: api.Service, job_tasks: Sequence[api.Task], pending: JobPlan
     if pending.new_slots or pending.new_nodes or pending.restart or any(map(_is_active, current)):
         return None
     grouped = slots.by_node(current) if services.is_per_node(service) else slots.by_number(current)
-    unfinished = [slot for slot in grouped.values() if not _is_done(slot)]
+    unfinished = [
+        slot for key, slot in grouped.items() if not (key in pending.completed or _is_done(slot))
+    ]
     return next(filter(None, (_failure_reason(slot, pending.drained) for slot in unfinished)), "")
 
 

@@ -63,7 +63,7 @@ class Jobs(BatchLoop):
 
 def plan_changes(tx: ReadTx, service: api.Service, now: float, rng: Random) -> Iterator[Change]:
     """Yield the changes that advance a job."""
-    job_tasks = tx.tasks.find(by.service(service.id))
+    job_tasks: Sequence[api.Task] = tx.tasks.find(by.service(service.id))
     if runs.is_idle(service):
         remaining = (
             task
@@ -72,15 +72,16 @@ def plan_changes(tx: ReadTx, service: api.Service, now: float, rng: Random) -> I
         )
         yield from map(_shut_down, remaining)
         return
+    completed, job_tasks = job_plan.set_aside_completed(service, job_tasks)
     iteration = services.job_iteration(service)
     current = (task for task in job_tasks if task.job_iteration.index == iteration)
     kept = dict.fromkeys(task.id for task in current if affinity.wait_message(tx, task))
     decide = partial(actions.apply, now=now, rng=rng)
     yield from (partial(decide, task_id=task_id) for task_id in kept)
-    plan = job_plan.plan(tx, service, job_tasks, kept)
+    plan = job_plan.plan(tx, service, job_tasks, completed, kept)
     template = new_task.template(service, get_cluster(tx), now)
     is_serial = runs.has_schedule(service) or exclusive.is_exclusive(tx, service)
-    yield from _plan_new_tasks(plan, template, job_tasks, rng, is_serial=is_serial)
+    yield from _plan_new_tasks(tx, plan, template, job_tasks, rng, is_serial=is_serial)
     yield from map(_shut_down, plan.shut_down)
     yield from (partial(decide, task_id=task.id) for task in plan.restart)
     yield from (partial(remove, task_id=task.id) for task in plan.remove)
@@ -100,6 +101,7 @@ def _shut_down(task: api.Task) -> Change:
 
 
 def _plan_new_tasks(
+    tx: ReadTx,
     plan: JobPlan,
     template: api.Task,
     job_tasks: Sequence[api.Task],
@@ -111,7 +113,7 @@ def _plan_new_tasks(
 
     Tasks of an earlier iteration block new ones only if the job `is_serial`.
     """
-    numbered, on_node = slots.by_number(job_tasks), slots.by_node(job_tasks)
+    on_node = slots.by_node(job_tasks)
 
     def plan_task(history: slots.Slot, **location: Any) -> Change:
         blocking = [
@@ -126,5 +128,6 @@ def _plan_new_tasks(
             **location,
         )
 
-    yield from (plan_task(numbered.get(number, []), slot=number) for number in plan.new_slots)
+    for number in plan.new_slots:
+        yield plan_task(slots.find(tx, template.service_id, number), slot=number)
     yield from (plan_task(on_node.get(node_id, []), node_id=node_id) for node_id in plan.new_nodes)

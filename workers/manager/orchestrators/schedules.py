@@ -94,8 +94,10 @@ def _next_step(
 ) -> api.Service | None:
     result = None
     if runs.is_running(service):
-        job_tasks = tx.tasks.find(by.service(service.id))
-        result = job_plan.result(service, job_tasks, job_plan.plan(tx, service, job_tasks))
+        all_tasks = tx.tasks.find(by.service(service.id))
+        completed, job_tasks = job_plan.set_aside_completed(service, all_tasks)
+        pending = job_plan.plan(tx, service, job_tasks, completed)
+        result = job_plan.result(service, job_tasks, pending)
         if job_plan.is_stalled(service, job_tasks, tx.nodes):
             ended = run_plan.fail_if_next_is_due(service, schedule, job_plan.INTERRUPTED, now)
             if ended is not None:
