@@ -1,5 +1,6 @@
 """The Supervisor process groups that hold tasks, one for each service."""
 
+import math
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -26,33 +27,41 @@ class TaskGroup(ProcessGroup):  # type: ignore[misc]
         self.processes = ProcessTable(config.name)
 
     def transition(self) -> None:
-        # Most tasks are skipped in each iteration. A transition can remove a task from the table.
-        changing = [
-            task
-            for task in self.processes.values()
-            if task.state in _TRANSITIONAL_STATES or task.settings.watchdog
-        ]
-        for process in changing:
-            with process.owner.guard(process):
-                process.transition()
+        """Do nothing; see `_ChangingTasks`."""
 
     def get_dispatchers(self) -> dict[int, Any]:
         return {}  # `Dispatchers` polls them.
 
     def before_remove(self) -> None:
-        for process in self.processes.all():
-            self.config.on_remove(process.settings.id)
+        self.config.on_remove(self)
 
 
 class TaskGroupConfig(ProcessGroupConfig):  # type: ignore[misc]
     """A group that starts out empty and is filled at run time."""
 
-    def __init__(self, options: Any, name: str, on_remove: Callable[[str], None]) -> None:
+    def __init__(self, options: Any, name: str, on_remove: Callable[[TaskGroup], None]) -> None:
         super().__init__(options, name, PRIORITY, [])
         self.on_remove = on_remove
 
     def make_group(self) -> TaskGroup:
         return TaskGroup(self)
+
+
+class _ChangingTasks(ProcessGroup):  # type: ignore[misc]
+    """The stand-in for all task groups in supervisord's loop. It skips the tasks that just run."""
+
+    def __init__(self, options: Any) -> None:
+        super().__init__(ProcessGroupConfig(options, "", -math.inf, []))  # the last one to stop
+        self.tasks: dict[str, TaskProcess] = {}
+
+    def transition(self) -> None:
+        for task_id, process in list(self.tasks.items()):
+            is_watched = process.settings.watchdog and not process.has_ended
+            if process.state in _TRANSITIONAL_STATES or is_watched:
+                with process.owner.guard(process):
+                    process.transition()
+            else:
+                self.tasks.pop(task_id, None)
 
 
 class TaskGroups:
@@ -61,8 +70,18 @@ class TaskGroups:
     def __init__(self, supervisord: Any, on_remove: Callable[[str], None]) -> None:
         self._supervisord = supervisord
         self._on_remove = on_remove
+        self._names: set[str] = set()
+        self._changing = _ChangingTasks(supervisord.options)
         self._compare = supervisord.diff_to_active
         supervisord.diff_to_active = self._diff_without_tasks
+
+    def select_for_loop(self) -> dict[str, Any]:
+        """Return the groups that supervisord's loop has to visit."""
+        groups = self._supervisord.process_groups
+        return {"": self._changing} | {name: groups[name] for name in groups.keys() - self._names}
+
+    def on_change(self, process: TaskProcess) -> None:
+        self._changing.tasks[process.settings.id] = process
 
     def add(self, process: TaskProcess) -> None:
         groups, name = self._supervisord.process_groups, process.settings.group
@@ -70,7 +89,8 @@ class TaskGroups:
             name += "-tasks"  # A program in supervisord's configuration uses this name.
         if name not in groups:
             options = self._supervisord.options
-            self._supervisord.add_process_group(TaskGroupConfig(options, name, self._on_remove))
+            self._supervisord.add_process_group(TaskGroupConfig(options, name, self._forget))
+            self._names.add(name)
         process.group = groups[name]
         process.group.processes[process.settings.name] = process
         process.group.config.process_configs.append(process.config)
@@ -81,6 +101,12 @@ class TaskGroups:
         group.config.process_configs.remove(process.config)
         if not group.processes and not group.processes.ended:
             self._supervisord.remove_process_group(group.config.name)
+
+    def _forget(self, group: TaskGroup) -> None:
+        self._names.discard(group.config.name)
+        for process in group.processes.all():
+            self._changing.tasks.pop(process.settings.id, None)
+            self._on_remove(process.settings.id)
 
     def _diff_without_tasks(self) -> tuple[list[Any], list[Any], list[Any]]:
         """Prevent `supervisorctl update` from removing task groups, which are in no config file."""

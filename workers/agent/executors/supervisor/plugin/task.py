@@ -394,6 +394,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             self._fail_unready("before it exited")
         # Not through `change_state`: event listeners must see an exit, not a requested stop.
         self.state = ProcessStates.STOPPING
+        self.owner.on_change(self)
 
     def _kill(self) -> None:
         self.resources.close_stop_command()

@@ -20,6 +20,7 @@ from supervisor.medusa.asyncore_25 import ExitNow
 from supervisor.states import ProcessStates, SupervisorStates
 
 from swarmd.system.endpoint_variables import ENDPOINT_VARIABLE, PLUGIN_VARIABLE
+from swarmd.system.supervisor_loop import run_loop
 from workers.agent.executors.supervisor.cgroup import CgroupTree
 from workers.agent.executors.supervisor.leftovers import sweep
 from workers.agent.executors.supervisor.messages import (
@@ -97,7 +98,7 @@ class Tasks:
         self._descendants = Descendants(scanner, self.guard, self._clean_up)
         self._sweep()
         events.subscribe(events.SupervisorStoppingEvent, self._on_stopping)
-        supervisord.runforever = partial(self._run_loop, supervisord.runforever)
+        supervisord.runforever = self._run_loop
 
     @property
     def is_empty(self) -> bool:
@@ -205,6 +206,7 @@ class Tasks:
     def on_change(self, process: TaskProcess) -> None:
         self._sequence += 1
         process.sequence = self._sequence
+        self._groups.on_change(process)
         self.notifier.notify()
 
     def wake_within(self, seconds: float) -> None:
@@ -240,14 +242,14 @@ class Tasks:
 
     # The loop.
 
-    def _run_loop(self, runforever: Any) -> None:
+    def _run_loop(self) -> None:
         """Run supervisord's loop until it exits or reloads, and continue after any error."""
         for queue in self._queues:
             queue.open()
         try:
             while True:
                 try:
-                    runforever()
+                    run_loop(self._supervisord, self._groups.select_for_loop)
                 except ExitNow:
                     raise
                 except Exception:  # noqa: BLE001 - every task would die with supervisord
