@@ -5,9 +5,10 @@ This reads other users' entries in /proc, so it needs the node's rights.
 
 import contextlib
 import os
+import re
 import socket
 import xmlrpc.client
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from http import HTTPStatus
 from pathlib import Path
 from typing import Final
@@ -23,16 +24,19 @@ from swarmd.system.endpoint_variables import PLUGIN_VARIABLE
 
 _SHELLS: Final = ("sh", "ash", "dash", "bash", "ksh", "zsh", "busybox")
 _LAUNCHERS: Final = (*_SHELLS, "sudo", "doas", "su", "runuser", "flock", "timeout", "xargs")
+_TASK_ID: Final = re.compile(r"/([^/\n\0]+)\n|SWARMD_TASK_ID=([^\0]+)\0")
+"""The last name in a cgroup's path, or the value of the variable."""
 _FORKED_WITHOUT_EXEC: Final = 0x40  # PF_FORKNOEXEC
 
 
 def find(connection: socket.socket, tasks: Sequence[api.Task]) -> dict[str, list[int]]:
     """Return the PIDs of the client's command by task ID, if one of the tasks has started it."""
     lineage = list(_lineage(_client_pid(connection)))[::-1]
+    main_pids = {task.id: task.status.container.pid for task in tasks if task.id}
     for index, process in enumerate(lineage):
-        if task := _task_of(process.pid, tasks):
+        if task_id := _task_of(process.pid, main_pids):
             command = _without_program(lineage[index:])
-            return {task.id: _with_pipeline(command)} if command else {}
+            return {task_id: _with_pipeline(command)} if command else {}
     return {}
 
 
@@ -67,18 +71,18 @@ def _lineage(pid: int) -> Iterator[psutil.Process]:
             pid = process.ppid()
 
 
-def _task_of(pid: int, tasks: Sequence[api.Task]) -> api.Task | None:
-    """Any one sign is enough: a node may lack cgroups, and a process can change the others."""
+def _task_of(pid: int, main_pids: Mapping[str, int]) -> str:
+    """Return the ID of the task that a process belongs to, or "".
+
+    Any one sign is enough: a node may lack cgroups, and a process can change the others.
+    """
     session, marks = None, b""
     with contextlib.suppress(OSError):
         session = os.getsid(pid) or None
         marks += Path(f"/proc/{pid}/cgroup").read_bytes()
         marks += Path(f"/proc/{pid}/environ").read_bytes()
-    for task in tasks:
-        signs = (f"/{task.id}\n", f"SWARMD_TASK_ID={task.id}\0")
-        if task.status.container.pid == session or any(sign.encode() in marks for sign in signs):
-            return task
-    return None
+    named = {match[1] or match[2] for match in _TASK_ID.finditer(os.fsdecode(marks))}
+    return next((key for key, main in main_pids.items() if main == session or key in named), "")
 
 
 def _without_program(lineage: list[psutil.Process]) -> list[int]:

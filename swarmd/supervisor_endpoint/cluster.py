@@ -24,7 +24,7 @@ from swarmd import api
 from swarmd.api import labels, tasks
 from swarmd.concurrency import first_of, time_limit
 from swarmd.ctl.client.connection import Control, connect
-from swarmd.ctl.client.resolve import list_stack_objects, list_tasks
+from swarmd.ctl.client.resolve import list_named, list_stack_objects, list_tasks
 from swarmd.ctl.settings import Settings
 from swarmd.ctl.supervisord.settings import EndpointSettings
 from swarmd.errors import SwarmError, UnavailableError
@@ -58,7 +58,8 @@ class Cluster:
         """Whether the stack's gate is closed, so that no program starts."""
         self.is_upgraded = False
         """Whether the node has restarted with another version."""
-        self.on_services: Callable[[], None] = lambda: None
+        self.on_services: Callable[[Collection[str] | None], None] = lambda _: None
+        """Receives the IDs of the changed services, or None if any may have changed."""
         self.on_tasks: Callable[[Collection[str]], None] = lambda _: None
         self.wakeup, self._notifier = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         self._settings = settings
@@ -89,13 +90,18 @@ class Cluster:
             self._callbacks.get()()
 
     def submit(
-        self, call: Call[Any], on_done: Callable[[str], object], *, is_patient: bool
+        self,
+        call: Call[Any],
+        names: Collection[str],
+        on_done: Callable[[str], object],
+        *,
+        is_patient: bool,
     ) -> None:
         """Make a change after all earlier ones. Report its error or "" once the state shows it.
 
-        A patient change waits for a manager.
+        `names` are those of the services that it changes. A patient change waits for a manager.
         """
-        change = self._change(call, _CHANGE_SECONDS, is_patient=is_patient)
+        change = self._change(call, names, _CHANGE_SECONDS, is_patient=is_patient)
         future = asyncio.run_coroutine_threadsafe(change, self._loop)
         future.add_done_callback(lambda _: self._post(partial(on_done, _describe(future))))
 
@@ -103,9 +109,9 @@ class Cluster:
         """Wait for a short call that changes nothing, or raise SwarmError."""
         return self._wait(self._read(call))
 
-    def change(self, call: Call[Any], *, is_large: bool = False) -> None:
-        """Wait until a change is stored and the state shows it, or raise SwarmError."""
-        self._wait(self._change(call, _CHANGE_SECONDS if is_large else _CALL_SECONDS))
+    def change(self, call: Call[Any], names: Collection[str], *, is_large: bool = False) -> None:
+        """Wait until a change to the named services is stored and shown, or raise SwarmError."""
+        self._wait(self._change(call, names, _CHANGE_SECONDS if is_large else _CALL_SECONDS))
 
     def _wait(self, coroutine: Coroutine[Any, Any, T]) -> T:
         try:
@@ -153,6 +159,24 @@ class Cluster:
         self.has_manager = self.has_had_manager = True
         self._replace_tasks(found, has_new_services=known != self.services)
 
+    def _replace_named(
+        self, names: Collection[str], services: Sequence[api.Service], found: Iterable[api.Task]
+    ) -> None:
+        current = {service.id: service for service in services}
+        known = {
+            k: item for k, item in self.services.items() if item.spec.annotations.name in names
+        }
+        for key in known.keys() - current.keys():
+            del self.services[key]
+            self.tasks.pop(key, None)
+        self.services |= current
+        self.tasks |= {key: {} for key in current}
+        for task in found:
+            self.tasks[task.service_id][task.id] = task
+        if known != current:
+            self.on_services(known | current)
+        self.on_tasks(current)
+
     def _replace_locally(self, found: Sequence[api.Task]) -> None:
         known, self.has_manager = dict(self.services), False
         for task in () if self.has_had_manager else found:
@@ -168,11 +192,11 @@ class Cluster:
         for task in found:
             self.tasks[task.service_id][task.id] = task
         if has_new_services:
-            self.on_services()
+            self.on_services(None)
         self.on_tasks([key for key in self.services if known[key] != self.tasks[key]])
 
     def _apply(self, events: Iterable[api.WatchMessage.Event]) -> None:
-        changed, has_new_services = set(), False
+        changed, service_ids = set(), []
         for event in events:
             is_task = event.object.HasField("task")
             item: Any = event.object.task if is_task else event.object.service
@@ -182,9 +206,10 @@ class Cluster:
             elif item.meta.version.index >= table.get(item.id, item).meta.version.index:
                 table[item.id] = item
             changed.add(item.service_id if is_task else item.id)
-            has_new_services |= not is_task
-        if has_new_services:
-            self.on_services()
+            if not is_task:
+                service_ids.append(item.id)
+        if service_ids:
+            self.on_services(service_ids)
         self.on_tasks(changed)
 
     # The remaining methods run in the second thread.
@@ -198,7 +223,9 @@ class Cluster:
             async with time_limit(_CALL_SECONDS), self._calls:
                 return await self._attempt(call)
 
-    async def _change(self, call: Call[Any], seconds: float, *, is_patient: bool = False) -> None:
+    async def _change(
+        self, call: Call[Any], names: Collection[str], seconds: float, *, is_patient: bool = False
+    ) -> None:
         """Repeat a change that has begun, so that a slow manager does not leave it half done."""
         with _as_unavailable():
             async with time_limit(seconds), self._calls:
@@ -207,7 +234,7 @@ class Cluster:
                 while True:
                     with contextlib.suppress(UnavailableError):
                         await self._attempt(call)
-                        return await self._attempt(self._list)
+                        return await self._attempt(partial(self._list_named, names=set(names)))
                     await asyncio.sleep(_RETRY_SECONDS)
 
     async def _attempt(self, call: Call[T]) -> T:
@@ -257,10 +284,13 @@ class Cluster:
     async def _list(self, control: Control) -> None:
         async with self._listing:
             services = (await list_stack_objects(control, "service", self._settings.stack)).values()
-            service_ids = [service.id for service in services]
-            found = await list_tasks(control, service_ids=service_ids) if services else []
-            # An object that is kept would otherwise keep the memory of its whole response.
-            self._post(partial(self._replace, deepcopy(list(services)), deepcopy(found)))
+            self._post(partial(self._replace, *await _with_tasks(control, services)))
+
+    async def _list_named(self, control: Control, names: Collection[str]) -> None:
+        async with self._listing:
+            found = (await list_named(control, "service", names)).values()
+            services = [item for item in found if self._is_own(api.Object(service=item))]
+            self._post(partial(self._replace_named, names, *await _with_tasks(control, services)))
 
     def _is_own(self, item: api.Object) -> bool:
         annotations = (item.task.service_annotations, item.service.spec.annotations)
@@ -276,6 +306,15 @@ class Cluster:
             if not psutil.pid_exists(task.status.container.pid):  # the agent is stopped too
                 task.status.state = api.TaskState.FAILED
         return sorted(own, key=tasks.created)
+
+
+async def _with_tasks(
+    control: Control, services: Collection[api.Service]
+) -> tuple[list[api.Service], list[api.Task]]:
+    service_ids = [service.id for service in services]
+    found = await list_tasks(control, service_ids=service_ids) if services else []
+    # An object that is kept would otherwise keep the memory of its whole response.
+    return deepcopy(list(services)), deepcopy(found)
 
 
 @contextlib.contextmanager

@@ -32,6 +32,7 @@ from swarmd.supervisor_endpoint import callers, limits
 from swarmd.supervisor_endpoint.cluster import Cluster
 from swarmd.supervisor_endpoint.groups import Group, Groups
 from swarmd.supervisor_endpoint.process import Process
+from swarmd.system.supervisor_loop import run_loop
 
 _ADD_SECONDS: Final = 10.0
 _REREAD_SECONDS: Final = 30.0
@@ -69,6 +70,8 @@ class Daemon(Supervisor):  # type: ignore[misc]
         self._source: Source | None = None
         self._next_read = 0.0
         self._groups = Groups(self.process_groups, options, cluster)
+        self._pools: dict[str, Any] = {}
+        """The groups of event listeners."""
         self._outdated: list[str] = []
         self._changes: list[Change] = []
         self._last_stop: Change | None = None
@@ -78,6 +81,9 @@ class Daemon(Supervisor):  # type: ignore[misc]
         options.poller.register_readable(cluster.wakeup)
         self.start_listeners()
         self._groups.update()
+
+    def runforever(self) -> None:
+        run_loop(self, lambda: self._pools)  # the node runs the other groups
 
     def _wait(self, seconds: float) -> tuple[list[int], list[int]]:
         """Poll like Supervisor, but notice the end of a start or stop without its delay."""
@@ -92,7 +98,7 @@ class Daemon(Supervisor):  # type: ignore[misc]
         # A listener's calls fail during a stop, so no tick is sent then, or queued until then.
         if self.options.mood != SupervisorStates.SHUTDOWN:
             super().tick(now)
-            for pool in self._pools().values():
+            for pool in self._pools.values():
                 pool.transition()
         if self._source is None and time.monotonic() > self._next_read:
             self.start_listeners()
@@ -114,7 +120,8 @@ class Daemon(Supervisor):  # type: ignore[misc]
         self._last_stop = change if is_stop else None
         call = partial(change.operation, selection=change.selection)
         is_patient = not is_stop and last is not None and not last.error
-        self.cluster.submit(call, partial(setattr, change, "error"), is_patient=is_patient)
+        on_done = partial(setattr, change, "error")
+        self.cluster.submit(call, change.selection, on_done, is_patient=is_patient)
 
     def exit(self, *, awaits_programs: bool = False) -> None:
         """End the loop. The listeners get the programs' last events if it `awaits_programs`."""
@@ -155,8 +162,7 @@ class Daemon(Supervisor):  # type: ignore[misc]
         try:
             if channel.caller is None:
                 channel.caller = {}  # a failure is not repeated for each program
-                alive = (item.view.task for item in self.programs() if item.is_alive)
-                tasks = [task for task in alive if task.id]
+                tasks = [item.view.task for item in self.programs() if item.is_alive]
                 channel.caller = cluster.as_node(partial(callers.find, channel.socket, tasks))
             for task_id, pids in (
                 channel.caller.items() if cluster.has_manager or only is None else ()
@@ -175,16 +181,13 @@ class Daemon(Supervisor):  # type: ignore[misc]
             if isinstance(process, Process) and process.is_wanted:
                 selection[process.service.spec.annotations.name].append(process.member.slot)
         if selection:
-            self.cluster.change(partial(operations.stop, selection=selection))
-
-    def _pools(self) -> dict[str, Any]:
-        return {k: item for k, item in self.process_groups.items() if not isinstance(item, Group)}
+            self.cluster.change(partial(operations.stop, selection=selection), selection)
 
     def remove_listeners(self) -> bool:
         """Stop the event listeners, and return whether all of them have exited."""
-        for group in (pools := self._pools()).values():
+        for group in self._pools.values():
             group.stop_all()
-        return all(map(self.remove_process_group, pools))
+        return all(map(self.remove_process_group, list(self._pools)))
 
     def start_listeners(self) -> None:
         """Read the files for the listeners. The programs are served even if that fails."""
@@ -257,8 +260,12 @@ class Daemon(Supervisor):  # type: ignore[misc]
         ]
 
     def add_process_group(self, config: Any) -> bool:
-        if isinstance(config, EventListenerPoolConfig) or config.name in self.process_groups:
-            return bool(super().add_process_group(config))
+        if config.name in self.process_groups:
+            return False
+        if isinstance(config, EventListenerPoolConfig):
+            super().add_process_group(config)
+            self._pools[config.name] = self.process_groups[config.name]
+            return True
         assert self._source is not None
         stack, checks = self._source.convert(self._deployed(), config.name), Checks(self._settings)
         checks.check_rights(stack.services.values(), ())
@@ -266,30 +273,37 @@ class Daemon(Supervisor):  # type: ignore[misc]
         log_files.create(stack.services.values())
         try:
             self._remove(config.name, kept=stack.services)
-            self.cluster.change(partial(operations.add, stack=stack))
+            self.cluster.change(partial(operations.add, stack=stack), stack.services)
         finally:
             self._groups.hidden.pop(config.name, None)
-            self._groups.update()
+            self._groups.refresh([config.name])
         return True
 
     def remove_process_group(self, name: str) -> bool:
         if not isinstance(group := self.process_groups[name], Group):
-            return bool(super().remove_process_group(name))
+            return self._remove_pool(name)
         if ProcessGroup.get_unstopped_processes(group):
             return False
         if name in self._outdated:
             # An `add` is about to follow, and the services should keep their history and logs.
             self._outdated.remove(name)
             self._groups.hidden[name] = time.monotonic() + _ADD_SECONDS
-            self._groups.update()
+            self._groups.refresh([name])
         else:
             self._remove(name)
+        return True
+
+    def _remove_pool(self, name: str) -> bool:
+        if not super().remove_process_group(name):
+            return False
+        del self._pools[name]
+        self._groups.refresh([name])  # a program may have the same name
         return True
 
     def _remove(self, group: str, kept: Collection[str] = ()) -> None:
         members = self._groups.services(group)
         if services := [item for item in members if item.spec.annotations.name not in kept]:
-            self.cluster.change(partial(operations.remove, services=services))
+            self.cluster.change(partial(operations.remove, services=services), _names(services))
             log_files.remove_automatic(service.spec for service in services)
 
     def _finish_removals(self) -> None:
@@ -329,12 +343,13 @@ class Daemon(Supervisor):  # type: ignore[misc]
         self._groups.update()
         try:
             if removed:
-                cluster.change(partial(operations.remove, services=removed), is_large=True)
+                remove = partial(operations.remove, services=removed)
+                cluster.change(remove, _names(removed), is_large=True)
                 log_files.remove_automatic(service.spec for service in removed)
             if changed:
                 log_files.create(changed.values())
                 add = partial(operations.add, stack=replace(stack, services=changed))
-                cluster.change(add, is_large=True)
+                cluster.change(add, changed, is_large=True)
         finally:
             self._groups.hidden.clear()
             self._groups.update()
@@ -344,7 +359,11 @@ class Daemon(Supervisor):  # type: ignore[misc]
     def drop_dependencies(self) -> None:
         if any(labels.DEPENDS_ON in spec.annotations.labels for spec in self._deployed()):
             drop = partial(operations.drop_dependencies, stack=self._settings.stack)
-            self.cluster.change(drop, is_large=True)
+            self.cluster.change(drop, _names(self.cluster.services.values()), is_large=True)
+
+
+def _names(services: Iterable[api.Service]) -> list[str]:
+    return [service.spec.annotations.name for service in services]
 
 
 def _comparable(specs: Iterable[api.ServiceSpec]) -> dict[str, api.ServiceSpec]:

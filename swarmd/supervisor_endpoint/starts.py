@@ -46,7 +46,8 @@ def start(daemon: Daemon, *, keeps_names: bool) -> str:
     try:
         for operation, selection in ((operations.stop, to_stop), (operations.start, to_start)):
             if selection:
-                daemon.cluster.change(partial(operation, selection=selection), is_large=True)
+                call = partial(operation, selection=selection)
+                daemon.cluster.change(call, selection, is_large=True)
     except SwarmError as error:
         return f"the programs that were stopped by name may still be stopped: {error}"
     return note

@@ -112,11 +112,16 @@ async def _apply(
 async def resolve(control: Control, stack: Stack) -> list[api.ServiceSpec]:
     """Return the specs as a deployment would store them."""
     existing = await list_named(control, "service", stack.services)
+    return list((await _resolve(control, stack, existing)).values())
+
+
+async def _resolve(
+    control: Control, stack: Stack, existing: Mapping[str, api.Service]
+) -> dict[str, api.ServiceSpec]:
     objects = await deploy.fetch_references(control, stack)
-    specs = await deploy.resolve_specs(
+    return await deploy.resolve_specs(
         control, stack, objects, existing, DEPLOY_SETTINGS, upload=False
     )
-    return list(specs.values())
 
 
 async def preview(control: Control, stack: Stack) -> list[api.ServiceSpec]:
@@ -136,7 +141,7 @@ async def add(control: Control, stack: Stack, *, stopped: bool = False) -> None:
     If they are `stopped`, later deployments treat that as an operator's stop.
     """
     existing = await list_named(control, "service", stack.services)
-    added = {spec.annotations.name: spec for spec in await resolve(control, stack)}
+    added = await _resolve(control, stack, existing)
     for name, spec in added.items():
         if stopped:
             await remove(control, [existing[name]] if name in existing else [])
