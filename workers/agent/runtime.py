@@ -59,7 +59,7 @@ from workers.agent.reclaimer import Reclaimer, Source
 from workers.agent.remotes import Remotes
 from workers.agent.session import description
 from workers.agent.session.reporter import Reporter
-from workers.agent.status import StatusReporter
+from workers.agent.status.reporter import StatusReporter
 from workers.agent.task_logs.archive import LogArchive
 from workers.agent.tasks.boots import Boot
 from workers.agent.tasks.config_cache import ConfigCache

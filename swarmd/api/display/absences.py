@@ -58,4 +58,7 @@ def _rows(service: ServiceState) -> Iterator[tuple[Absence, bool]]:
 
 def _parse(text: str) -> State:
     """Return the state, which a newer manager may have added."""
-    return State(text) if text in tuple(State) else State.WAITING
+    try:
+        return State(text)
+    except ValueError:
+        return State.WAITING

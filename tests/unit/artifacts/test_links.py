@@ -18,7 +18,7 @@ from workers.agent.artifacts.links import VACANCY_SECONDS, CurrentLinks
 State = api.TaskState
 
 
-@dataclass
+@dataclass(eq=False)
 class Local:
     task: api.Task
     status: api.TaskStatus

@@ -72,13 +72,13 @@ class CurrentLinks:
     async def run(self, changes: AsyncIterator[None], on_removal: Callable[[], None]) -> None:
         """Update the links after each change to the tasks, until cancelled."""
         is_in_use = await asyncio.to_thread(os.path.exists, self._dirs.current)
+        seen: set[LocalTask] = set()
         async for _ in changes:
             while True:
                 local_tasks, is_final = list(self._local_tasks()), True
                 pause = _PAUSE_SECONDS * max(1, len(local_tasks) / _TASKS_PER_PAUSE)
-                is_in_use = is_in_use or any(
-                    options.of_task(item.task).artifact for item in local_tasks
-                )
+                new, seen = [item for item in local_tasks if item not in seen], set(local_tasks)
+                is_in_use = is_in_use or any(options.of_task(item.task).artifact for item in new)
                 if is_in_use:  # Many nodes never have a release.
                     is_final = not any(map(_is_on_probation, local_tasks))
                     if await self.update():

@@ -170,20 +170,15 @@ class LocalRestarts:
     def _expects_own_manager(self) -> bool:
         return self._is_alone and self._expects_manager()
 
-    def snapshots(self) -> list[api.Task]:
-        """Return the tasks, with the failures that a manager would have recorded in their place."""
-        result = {task_id: manager.snapshot() for task_id, manager in self._managers.items()}
-        for task_id in result.keys() & self._histories.keys():
-            task, manager, history = (
-                result[task_id],
-                self._managers[task_id],
-                self._histories[task_id],
-            )
-            if history.last_failure and conditions.local_restarts(task.status):
-                task.past.last_failure.CopyFrom(history.last_failure)
-                TaskLabel.RESTART_FAILURES.write(task, history.failures or 0)
-                TaskLabel.UPTIME.write(task, manager.uptime)
-        return list(result.values())
+    def snapshot(self, manager: TaskManager) -> api.Task:
+        """Return a task, with the failures that a manager would have recorded in its place."""
+        task = manager.snapshot()
+        history = self._histories.get(task.id)
+        if history and history.last_failure and conditions.local_restarts(task.status):
+            task.past.last_failure.CopyFrom(history.last_failure)
+            TaskLabel.RESTART_FAILURES.write(task, history.failures or 0)
+            TaskLabel.UPTIME.write(task, manager.uptime)
+        return task
 
     def waiting(self) -> list[str]:
         """Describe each overdue restart and what it is waiting for."""

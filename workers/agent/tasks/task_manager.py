@@ -134,6 +134,11 @@ class TaskManager:
         is_early = self.state.is_restart_due or self.status.state < api.TaskState.RUNNING
         return is_early and self.should_run
 
+    @property
+    def revision(self) -> tuple[api.Task, api.TaskStatus, Lifecycle]:
+        """What is known about the task. A change replaces these objects, so comparing is cheap."""
+        return self._record.task, self._record.status, self._record.state
+
     def snapshot(self) -> api.Task:
         """Return a copy of the task with its newest status."""
         return self._record.snapshot()

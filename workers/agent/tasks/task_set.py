@@ -107,6 +107,7 @@ class TaskSet:
         self._removing: dict[str, TaskManager] = {}
         self._reassigned: dict[str, api.Task] = {}  # assigned again during their removal
         self._by_slot: defaultdict[tuple[str, int], list[TaskManager]] = defaultdict(list)
+        self._starting: set[str] = set()
         self._task_added = Changes()
         self._group = asyncio.TaskGroup()
         self._config_cache = config_cache
@@ -249,6 +250,11 @@ class TaskSet:
         """Return the managers of the assigned tasks."""
         return self._managers.values()
 
+    @property
+    def starting_count(self) -> int:
+        """The number of tasks that should run, and have not got that far."""
+        return len(self._starting)
+
     def assigned(self) -> list[api.Task]:
         """Return the currently assigned tasks."""
         return [manager.task for manager in self._managers.values()]
@@ -310,7 +316,7 @@ class TaskSet:
         self._db.put(task)
         if manager is not None:
             manager.update(task)
-            self.gates.observe(manager)
+            self._track_start(manager)
             if tasks.has_started(task) and TaskCondition.DATA_WAIT.holds(manager.status):
                 manager.start_locally()  # An earlier agent has restarted it.
                 self._start_conditions.add_unsupervised(manager)
@@ -356,7 +362,7 @@ class TaskSet:
         self._group.create_task(self._run_manager(manager))
         self._task_added.notify()
         self._observe(task, manager.status)
-        self.gates.observe(manager)
+        self._track_start(manager)
         self._refresh_routes(task)
         return manager
 
@@ -365,6 +371,7 @@ class TaskSet:
         task_id = manager.task.id
         self._cleanup.remove_volatile_files(task_id)
         del self._removing[task_id]
+        self._starting.discard(task_id)
         slot = manager.task.service_id, manager.task.slot
         self._by_slot[slot].remove(manager)
         if not self._by_slot[slot]:
@@ -391,16 +398,23 @@ class TaskSet:
     def _notify(self) -> None:
         self._changed.notify()
 
+    def _track_start(self, manager: TaskManager) -> None:
+        self.gates.observe(manager)
+        if manager.is_starting:
+            self._starting.add(manager.task.id)
+        else:
+            self._starting.discard(manager.task.id)
+
     def _on_status(self, manager: TaskManager) -> None:
         self._observe(manager.task, manager.status)
-        self.gates.observe(manager)
+        self._track_start(manager)
         if manager.has_exited:
             self._start_conditions.discard(manager.task.id)
             self.leases.release(manager.task.id)
             self.restarts.record_exit(manager)
             if self._outages is not None:
                 self._outages.observe_exit(manager.snapshot())
-            if self._networks is not None:
+            if self._networks is not None and _uses_networking(manager.task):
                 self._networks.wake()
         elif manager.state.started_locally:
             self._start_conditions.add_unsupervised(manager)
@@ -467,7 +481,7 @@ class TaskSet:
             self._managers[task.id].retry()
 
     def _refresh_routes(self, task: api.Task) -> None:
-        if task.networks or task.endpoint.ports:
+        if _uses_networking(task):
             self._router.refresh()
 
     def _retry_on_networks(self) -> None:
@@ -492,3 +506,7 @@ class TaskSet:
         report_delay = partial(self._report_delay, task.id)
         dependencies = replace(dependencies, find_task=self._find_task, report_delay=report_delay)
         return self._engines.controller(task, dependencies, self._directory / task.id)
+
+
+def _uses_networking(task: api.Task) -> bool:
+    return bool(task.networks or task.endpoint.ports)
