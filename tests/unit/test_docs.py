@@ -92,6 +92,13 @@ def test_each_security_promise_names_existing_tests():
             assert f"def {name}(" in (page.parent / path).read_text(), name
 
 
+def test_architecture_names_existing_files():
+    text = (ROOT / "docs/development/architecture.md").read_text()
+    paths = re.findall(r"`(\w+/[\w/]+\.py)`", text)
+    assert paths
+    assert [] == [path for path in paths if not (ROOT / path).is_file()]
+
+
 def test_index_lists_every_page():
     index = INDEX.read_text()
     assert [page for page in PAGES if f"({page.relative_to(INDEX.parent)})" not in index] == []
