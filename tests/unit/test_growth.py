@@ -28,11 +28,10 @@ from swarmd.supervisor_endpoint.daemon import Daemon
 from swarmd.system.supervisor_loop import run_loop
 from tests.support import builders
 from tests.unit.agent.executors.supervisor.settings import SETTINGS
-from tests.unit.agent.tasks.test_task_set import Node, complete, incremental
+from tests.unit.agent.tasks.node import Node, complete, incremental
 from tests.unit.manager.deployments.stacks import Stacks
 from tests.unit.manager.history.releases import client
 from tests.unit.manager.orchestrators.cluster import Cluster, State, _is_loop_idle
-from tests.unit.manager.orchestrators.test_jobs import job
 from workers.agent.executors.supervisor.plugin.groups import TaskGroups
 from workers.agent.executors.supervisor.plugin.task import TaskProcess
 from workers.agent.status.rows import Rows
@@ -84,7 +83,9 @@ def one_pass_options():
 @pytest.mark.parametrize("earlier_runs", [0, 1])
 async def test_completion_on_the_manager(earlier_runs):
     async def complete_one(size):
-        batch = job(total=size, concurrent=1)
+        batch = builders.service(job_status={"job_iteration": {"index": 1}})
+        batch.spec.replicated_job.max_concurrent = 1
+        batch.spec.replicated_job.total_completions = size
         done = {"state": State.COMPLETE, "desired_state": State.COMPLETE}
         history = [
             builders.task(batch, slot=slot, job_iteration=api.Version(index=1 - age), **done)
