@@ -1,8 +1,8 @@
 """Run the tutorial's releases under load, and count failed requests: python -m bench.tutorial.
 
-Steps 5 to 8 run as written, on three nodes in separate network and mount namespaces. No node can
-see the files of another. Requires root, nginx, redis-server and a package index: the nodes have no
-route to one, so the application's wheels are downloaded first.
+Steps 6 to 8 run as written, on three nodes in separate network and mount namespaces. They join
+without SSH, and no node can see the files of another. Requires root, nginx, redis-server and a
+package index: the nodes have no route to one, so the application's wheels are downloaded first.
 """
 
 import contextlib
@@ -23,8 +23,8 @@ from tests.support.cluster import wait
 from tests.support.doc_page import DocPage, Operator
 from tests.support.networks import Host, lan
 
-_PAGE = DocPage("getting-started/tutorial.md")
-_DEPLOY = "swarmctl stack deploy -c compose.yml shop"
+_PAGE = DocPage("getting-started/tutorial.md", "operations/nodes.md")
+_DEPLOY = "swarmd deploy"
 _CLIENT = """
 import http.client, itertools, json, select, socket, ssl, sys
 context = ssl.create_default_context(cafile=sys.argv[1])
@@ -115,17 +115,17 @@ def _deploy(node: Operator) -> None:
     ):
         (node.root / "shop" / name).write_text(text)
     _run_block(node, _DEPLOY)
-    assert _run(node, _DEPLOY).count("Unchanged service") == len(("db", "migrate", "worker", "web"))
+    assert "Nothing changed" in _run(node, _DEPLOY)
 
 
 def _ship_and_roll_back(node: Operator) -> None:
     shipped = json.loads(_run_block(node, "sed -i 's/^RELEASE = 1")[-1])
     assert shipped == {"release": 2, "schema": "2", "shipped": "1"}
     _run_block(node, "sed -i 's/^RELEASE = 2", status=1)
-    rolled_back = json.loads(_run_block(node, "swarmctl stack history")[-1])
+    rolled_back = json.loads(_run_block(node, "swarmd status shop")[-1])
     assert rolled_back == shipped | {"schema": "3"}  # A rollback skips the migration.
     _run(node, "curl -sS --cacert ca.crt -X POST https://shop.localhost/orders")
-    logs = "swarmctl service logs --tail 3 shop_worker"
+    logs = "swarmd logs --tail 3 worker"
     wait(lambda: "release 2 shipped order 2" in _run(node, logs), "the rolled back worker")
 
 

@@ -105,7 +105,7 @@ def test_step_6_deploys_an_application(cloud, servers, node1):
         (project / name).write_text(text)
     cloud.publish_wheels(project / "app/requirements.txt", node1.check("python3 -V").split()[1])
     assert '{"queued":1}' in node1.check(f"cd shop; {deploy}")
-    node1.wait("swarmctl service logs shop_worker | grep 'release 1 shipped order 1'")
+    node1.wait("swarmd logs worker | grep 'release 1 shipped order 1'")
     shutil.copy(project / "ca.crt", cloud.client.tree)
     assert releases(cloud) == {1}
 
@@ -131,11 +131,12 @@ def test_step_7_ships_a_release(cloud, node1):
 
 
 def test_step_8_rolls_back_a_broken_release(cloud, node1):
-    deploy, roll_back = blocks("8.")
+    deploy, check = blocks("8.")
     status, output = node1.run(f"cd shop; {deploy}")
     assert (status, "AttributeError" in output) == (1, True), output
+    assert "Rolling back service shop_worker" in output
     assert releases(cloud) == {2}
-    assert '{"release":2,"schema":"3","shipped":"1"}' in node1.check(f"cd shop; {roll_back}")
+    assert '{"release":2,"schema":"3","shipped":"1"}' in node1.check(f"cd shop; {check}")
 
 
 def test_public_name_gets_a_certificate_from_an_acme_server(cloud, node1):
