@@ -60,6 +60,7 @@ class TestShop:
         *_, kill = ONE_SERVER["Try it"]
         server.check(kill)
         server.wait("swarmctl service ps shop_web | grep Failed", 60)
+        server.wait("swarmd explain web | grep crashed", 60)
         server.wait("swarmctl stack services shop | grep 'shop_web .*2/2'", 60)
         cloud.client.wait(SITE, 60)
 

@@ -30,5 +30,4 @@ jobs:
           echo "$SERVER $HOST_KEY" >> ~/.ssh/known_hosts
           eval "$(ssh-agent)"
           echo "$DEPLOY_KEY" | ssh-add -
-          ~/swarmd/bin/swarmctl --host "ssh://ci@$SERVER" \
-            stack deploy -c compose.yml --rollback-on-failure --timeout 15m shop
+          ~/swarmd/bin/swarmctl --host "ssh://ci@$SERVER" deploy --name shop --timeout 15m
