@@ -121,7 +121,7 @@ def test_deployer_ships_and_rolls_back_the_tutorial_stack(site: Site):
     site.as_root("proxy", "enable", "--constraint=node.hostname==node1")
     curl = ("curl", "-fsS", "--cacert", "ca.crt", "--resolve", "shop.localhost:443:10.0.0.1")
     ctl = (f"SWARM_HOST={site.first.url(site.ci)}", "swarmctl")
-    deploy = (*ctl, "stack", "deploy", "-c", "shop/compose.yml", "shop")
+    deploy = (*ctl, "deploy", "--name", "shop", "--timeout", "10m", "shop/compose.yml")
 
     def release() -> int:
         return json.loads(laptop.run(*curl, shop).stdout)["release"]
@@ -139,16 +139,16 @@ def test_deployer_ships_and_rolls_back_the_tutorial_stack(site: Site):
     laptop.run("sed", "-i", "s/^RELEASE = 1/RELEASE = 2/", "shop/app/shop.py")
     laptop.run(*deploy)
     assert 2 == release()
-    with laptop.spawn(*ctl, "service", "logs", "-f", "shop_worker") as process:
+    with laptop.spawn(*ctl, "logs", "-f", "shop_worker") as process:
         laptop.run(*curl, "-X", "POST", f"{shop}/orders")
         read_until(process.stdout, "release 2 shipped order 1")
 
-    laptop.run(*ctl, "stack", "rollback", "shop")
+    laptop.run(*ctl, "rollback", "shop")
     assert 1 == release()
     assert site.ci.pw_name in laptop.run(*ctl, "stack", "history", "shop").stdout
     assert "www-data\n" == laptop.run(*ctl, "exec", "shop_worker", "id", "-un").stdout
     laptop.run(*ctl, "service", "logs", "counter", status=1)
-    laptop.run(*ctl, "stack", "rm", "shop")
+    laptop.run(*ctl, "rm", "shop")
 
 
 @pytest.mark.parametrize("tail", ["all", "2"])

@@ -32,6 +32,7 @@ def assert_migrated(site: Site) -> None:
         wait(lambda h=host: site.visit(f"{h.address}:8080"), "the routing mesh")
         assert "Traceback" not in host.log
     assert "Ready to accept connections" in site.manager.sh("swarmctl service logs shop_db")
+    assert "shop_db" in site.manager.sh("swarmd status")
 
 
 def leave_vxlan_device(host: Server) -> None:
