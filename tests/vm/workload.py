@@ -2,8 +2,9 @@
 
 import json
 
-PREVIOUS_COMMIT = "0b20e5c0"
-PREVIOUS_VERSION = "0.4.0"
+from tests.support.releases import RELEASES
+
+*_, (PREVIOUS_VERSION, PREVIOUS_COMMIT) = RELEASES.items()
 WEB_REQUEST = "busybox wget -qO- http://127.0.0.1:8000/"
 
 
