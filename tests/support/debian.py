@@ -5,14 +5,18 @@ import subprocess
 from pathlib import Path
 
 
-def bootstrap(tree: Path, suite: str, *, installed: str, available: str) -> None:
+def bootstrap(
+    tree: Path, suite: str, *, installed: str, available: str, architecture: str | None = None
+) -> None:
     """Create a root file system whose only apt source is a local one with `available` packages."""
     repository = (
         'mkdir -p "$1/srv/debs/partial" && APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get install -qq'
         f' --download-only -o Dir::Cache::Archives="$1/srv/debs" {available}'
         ' && cd "$1/srv/debs" && dpkg-scanpackages . >Packages'
     )
-    options = ("--variant=minbase", f"--include={installed}", f"--customize-hook={repository}")
+    options = ["--variant=minbase", f"--include={installed}", f"--customize-hook={repository}"]
+    if architecture:
+        options.append(f"--architectures={architecture}")
     subprocess.run(["mmdebstrap", *options, suite, tree], check=True)
     (tree / "etc/apt/sources.list").write_text("deb [trusted=yes] file:/srv/debs ./\n")
 

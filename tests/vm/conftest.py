@@ -5,6 +5,7 @@ import pytest
 
 from tests.support.paths import ROOT
 from tests.vm import image
+from tests.vm.architectures import AMD64
 from tests.vm.guest import Guest
 from tests.vm.workload import Workload
 
@@ -12,10 +13,16 @@ DIAGNOSTICS = "journalctl -n 40 -u swarmd; tail -n 60 /var/lib/swarmd/log/swarmd
 
 
 @pytest.fixture(scope="module")
-def guest(tmp_path_factory, request):
+def architecture():
+    return AMD64
+
+
+@pytest.fixture(scope="module")
+def guest(architecture, tmp_path_factory, request):
     """A new guest with the current commit's source in /srv/current."""
     cache = Path(os.environ.get("VM_IMAGE_CACHE", ROOT / "build/vm"))
-    with Guest(image.build(cache), tmp_path_factory.mktemp("guest")) as guest:
+    directory = tmp_path_factory.mktemp("guest")
+    with Guest(architecture, image.build(cache, architecture), directory) as guest:
         guest.copy_source("HEAD", "/srv/current")
         yield guest
         if request.session.testsfailed:

@@ -8,6 +8,7 @@ from typing import Self
 
 from tests.support.debian import Shell
 from tests.support.paths import ROOT
+from tests.vm.architectures import Architecture
 
 _COMMAND_TIMEOUT = 3600
 _SOURCE_DISK_BYTES = 256 << 20
@@ -16,7 +17,8 @@ _SOURCE_DISK_BYTES = 256 << 20
 class Guest(Shell):
     """A guest without a network card. Its disk is an overlay on the image, kept in `directory`."""
 
-    def __init__(self, image: Path, directory: Path) -> None:
+    def __init__(self, architecture: Architecture, image: Path, directory: Path) -> None:
+        self.architecture = architecture
         self._image = image
         self._directory = directory
         self._disk = directory / "overlay.qcow2"
@@ -74,9 +76,11 @@ class Guest(Shell):
         self.check(f"mkdir -p {destination}; tar -xf /dev/vdb -C {destination}")
 
     def _qemu_command(self, port: int) -> list[str]:
-        kernel_options = "root=/dev/vda rw console=ttyS0 quiet mitigations=off"
+        architecture = self.architecture
+        kernel_options = f"root=/dev/vda rw console={architecture.console} quiet mitigations=off"
         return [
-            *("qemu-system-x86_64", "-accel", "tcg", "-cpu", "Nehalem", "-m", "1024"),
+            *(f"qemu-system-{architecture.machine}", *architecture.qemu_options),
+            *("-accel", "tcg", "-m", "1024"),
             # Tie the guest's clock to its instruction count, so host load causes no timeouts.
             *("-icount", "shift=0"),
             *("-nodefaults", "-nic", "none", "-display", "none", "-device", "virtio-rng-pci"),
@@ -85,7 +89,8 @@ class Guest(Shell):
             *("-drive", f"file={self._disk},if=virtio"),
             *("-drive", f"file={self._source_disk},if=virtio,format=raw,readonly=on"),
             *("-serial", f"file:{self._directory}/console.log"),
-            *("-chardev", f"socket,id=commands,fd={port}", "-serial", "chardev:commands"),
+            *("-chardev", f"socket,id=commands,fd={port}", "-device", "virtio-serial-pci"),
+            *("-device", "virtserialport,chardev=commands,name=commands"),
         ]
 
     def _send(self, script: str) -> None:
