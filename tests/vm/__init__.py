@@ -1,1 +1,1 @@
-"""Acceptance test on a Debian 12 guest with systemd and cgroup v2. Run it with `deploy/test-vm`."""
+"""Tests on Debian 12 guests with systemd and cgroup v2. Run them with `deploy/test-vm`."""

@@ -4,10 +4,7 @@ The tests share one guest and run in order. tests/packages covers what does not 
 """
 
 from swarmd import __version__
-from tests.support.release_files import build
-from tests.vm.workload import PREVIOUS_VERSION
-
-APT = "PIP_COMPILE=false DEBIAN_FRONTEND=noninteractive apt-get -y"
+from tests.vm.workload import APT, PREVIOUS_VERSION, install_package
 
 
 def test_package_takes_over_and_keeps_processes(guest, workload, tmp_path):
@@ -15,8 +12,7 @@ def test_package_takes_over_and_keeps_processes(guest, workload, tmp_path):
     workload.record_change("before-package")
     workload.assert_intact()
     pids = workload.pids()
-    guest.copy_file(build(tmp_path).package, "/srv/package")
-    guest.check(f"{APT} install /srv/package/*.deb")
+    install_package(guest, tmp_path)
     assert workload.pids() == pids
     workload.restart_node(__version__)
 

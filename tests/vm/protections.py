@@ -7,7 +7,8 @@ import shlex
 
 import pytest
 
-PROBE = "/srv/current/tests/vm/probe.sh"
+from tests.vm.probe import PROBE, answers
+
 USERS = ("root", "daemon")
 # Everyone may write to these and to a file in each, so only a protection can deny access.
 DIRECTORIES = (
@@ -74,10 +75,6 @@ def installation(guest):
           install -m 666 /etc/hostname "$directory/file"
         done
     """)
-
-
-def answers(output):
-    return dict(line.rsplit(maxsplit=1) for line in output.splitlines())
 
 
 @pytest.fixture(scope="module")

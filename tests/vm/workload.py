@@ -1,11 +1,19 @@
-"""The services that run in the guest while a test disturbs it."""
+"""Install swarmd in the guest, and the services that run there while a test disturbs it."""
 
 import json
 
+from tests.support.release_files import build
 from tests.support.releases import RELEASES
 
 *_, (PREVIOUS_VERSION, PREVIOUS_COMMIT) = RELEASES.items()
+APT = "PIP_COMPILE=false DEBIAN_FRONTEND=noninteractive apt-get -y"
 WEB_REQUEST = "busybox wget -qO- http://127.0.0.1:8000/"
+
+
+def install_package(guest, directory):
+    """Build the Debian package for the guest's architecture in `directory`, and install it."""
+    guest.copy_file(build(directory, guest.architecture.machine).package, "/srv/package")
+    guest.check(f"{APT} update; {APT} install /srv/package/*.deb")
 
 
 class Workload:
