@@ -1,6 +1,7 @@
 """Host processes when supervisord, its zygote or the agent is killed or hangs."""
 
 import asyncio
+import json
 import os
 import signal
 from collections.abc import AsyncIterator, Iterator
@@ -17,6 +18,7 @@ from tests.support.host_engine import (
     first_line,
     host_engine,
     host_task,
+    poll_until,
     state_directory,
     supervisorctl,
     task_pid,
@@ -113,6 +115,20 @@ async def test_stop_completes_while_agent_is_down(state_dir: StateDir) -> None:
     async with host_engine(state_dir) as second:
         with pytest.raises(ExitError, match="SIG"):
             await second.controller(task).wait()
+
+
+async def test_agent_notices_a_task_that_another_client_has_removed(engine: HostEngine) -> None:
+    task = host_task("sleep", "60")
+    controller = engine.controller(task)
+    await controller.prepare()
+    await controller.start()
+    async with engine.client() as client:
+        # These calls block the event loop, so the executor misses every change in between.
+        client._call("swarmd.removeTasks", (json.dumps([task.id]),))
+        assert poll_until(lambda: task.id not in client._call("swarmd.getChanges", ("", 0, "")), 30)
+    with pytest.raises(GoneError):
+        async with asyncio.timeout(30):
+            await controller.wait()
 
 
 async def start_zygote(engine: HostEngine) -> tuple[psutil.Process, list[int]]:

@@ -1,6 +1,5 @@
 """Tests for applying assignments to a node's tasks."""
 
-
 import pytest
 
 from swarmd import api

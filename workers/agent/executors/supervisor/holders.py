@@ -64,8 +64,8 @@ class Holder:
     def last_start(self) -> float:
         return max(copy.status.started_at for copy in self.copies)
 
-    async def stop(self, program_id: str) -> None:
-        """Stop a program gracefully, and remove it so that its task counts as lost."""
+    async def stop(self, program_id: str, *, remove: bool) -> None:
+        """Stop a program gracefully. If it is also removed, its task counts as lost."""
         with contextlib.suppress(GoneError):
             await self._client.stop(program_id)
         async with self._polling:
@@ -73,7 +73,8 @@ class Holder:
                 await asyncio.sleep(_POLL_SECONDS)
                 changes = await self._client.changes("", 0, "")
                 self._running = {status.id for status in changes.programs if not status.ended}
-        await self._client.remove(program_id)
+        if remove:
+            await self._client.remove(program_id)
 
     async def release(self) -> None:
         """Remove this node's ended programs, and free the addresses of their services."""
@@ -131,7 +132,7 @@ async def find(state_dir: StateDir, preferred: str = "") -> AsyncIterator[list[H
         yield holders
 
 
-async def stop(copies: Iterable[Copy], tasks: Iterable[api.Task]) -> None:
+async def stop(copies: Iterable[Copy], tasks: Iterable[api.Task], *, remove: bool) -> None:
     """Stop programs in reverse dependency order, and a replica's newer copies before its older.
 
     The oldest copy usually has the port and the data, so it must be the last to write its files.
@@ -147,7 +148,7 @@ async def stop(copies: Iterable[Copy], tasks: Iterable[api.Task]) -> None:
             await stop_dependents_first(
                 members,
                 lambda copy: by_group.get(copy.group, api.Task()),
-                lambda copy: copy.holder.stop(copy.status.id),
+                lambda copy: copy.holder.stop(copy.status.id, remove=remove),
             )
     except* TemporaryError as errors:
         raise errors.exceptions[0] from None
@@ -187,7 +188,7 @@ async def _stop_all(state_dir: StateDir) -> None:
                 copies = running_copies(holders)
                 for copy in copies:
                     mark_shutdown(state_dir.tasks / copy.status.task_id)
-                return await stop(copies, tasks)
+                return await stop(copies, tasks, remove=True)
         await asyncio.sleep(_RETRY_SECONDS)
 
 

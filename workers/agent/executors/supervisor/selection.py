@@ -114,6 +114,6 @@ async def _stop_strays(
     waiting = f"cannot start host processes until the old copies of {names} have stopped"
     problems.set(ProblemKind.PROCESSES, waiting, source=_SOURCE)
     try:
-        await holders.stop(affected, saved or ())
+        await holders.stop(affected, saved or (), remove=True)
     finally:
         problems.set(ProblemKind.PROCESSES, "", source=_SOURCE)

@@ -36,7 +36,8 @@ async def _stop(state_dir: StateDir, stack: str, *, with_endpoint: bool) -> None
         ]
         for copy in copies:
             gate.mark_stopped(copy.status.task_id)
-        await holders.stop(copies, tasks.values())
+        # The agent removes them. With an older plugin, it could miss the end of a removed one.
+        await holders.stop(copies, tasks.values(), remove=False)
 
 
 def _main(state_dir: str, stack: str, *flags: str) -> None:

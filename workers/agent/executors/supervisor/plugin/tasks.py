@@ -89,6 +89,7 @@ class Tasks:
         """Why no task can start at present, or an empty string."""
         self._shortage_checked_at = 0.0
         self._sequence = 0
+        self._discarded_sequence = 0  # the latest change of a task that is no longer listed
         self._to_start: deque[str] = deque()
         self._ending: dict[str, TaskProcess] = {}  # Waiting only for their queued work.
         self._to_remove: set[str] = set()
@@ -114,7 +115,8 @@ class Tasks:
         )
 
     def changes(self, boot: str, number: int) -> Changes:
-        whole = boot != self.boot
+        # Only a complete list shows that a task is gone, if the client has missed its end.
+        whole = boot != self.boot or number < self._discarded_sequence
         changed = [
             process for process in self.processes.values() if whole or process.sequence > number
         ]
@@ -178,6 +180,7 @@ class Tasks:
     def discard(self, task_id: str) -> None:
         if process := self.processes.pop(task_id, None):
             self.listeners.release(process.settings)
+            self._discarded_sequence = max(self._discarded_sequence, process.sequence)
         self._ending.pop(task_id, None)
         self._held.discard(task_id)
         self._to_remove.discard(task_id)
