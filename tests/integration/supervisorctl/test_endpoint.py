@@ -195,6 +195,23 @@ def test_update_is_a_release_that_can_be_rolled_back(site):
     wait(lambda: "web" not in site.node.ctl("service", "ls").stdout, "the removal")
 
 
+def test_failed_deployment_keeps_earlier_updates(site):
+    site.programs(web=f"{SLEEP}environment=V=1", old=SLEEP)
+    site.deploy()
+    site.programs(broken="command=false")
+    site.ctl("update")
+    site.wait(broken="FATAL")
+    site.programs(web=f"{SLEEP}environment=V=2", new=SLEEP)
+    site.write("old", "")
+    site.ctl("update")
+    site.wait(web="RUNNING", new="RUNNING")
+    pids = site.pid("web"), site.pid("new")
+    for _ in range(2):
+        site.deploy(status=1)
+        assert site.states().keys() == {"web", "new", "broken"}
+        assert (site.pid("web"), site.pid("new")) == pids
+
+
 def test_update_applies_every_kind_of_edit(site):
     def update(text, *, count=1, state="RUNNING"):
         site.programs(web=f"{text}\nnumprocs={count}\nprocess_name=w%(process_num)d")

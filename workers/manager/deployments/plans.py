@@ -7,7 +7,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import labels, services, times
+from swarmd.api import labels, services, supervisor_programs, times
 from swarmd.api.lifecycle import dependencies, manual_changes, stopping, switching
 from swarmd.api.networking import domains
 from swarmd.api.protos.deployments_pb2 import (
@@ -207,7 +207,11 @@ class Plan:
         self._select_env_formats(existing)
         self._check_data(list(existing.values()))
         working = self._last_working(existing) if existing else None
-        if working is not None:
+        if any(supervisor_programs.identify(item.spec.annotations) for item in existing.values()):
+            # `supervisorctl update` changes programs one by one. If one fails, all later revisions
+            # count as failed, but this deployment must not undo the changes to the others.
+            self._take_checkpoint(stack_history.read(tx, request.subject).revisions[-1], existing)
+        elif working is not None:
             self._take_checkpoint(working, existing)
         if existing:
             outcomes.mark_attempt(tx, request.subject, failed=False)
