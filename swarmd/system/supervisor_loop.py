@@ -7,12 +7,11 @@ groups, that costs more than the event that woke the loop.
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from supervisor.states import SupervisorStates
 from supervisor.supervisord import Supervisor
 
 
 def run_loop(supervisord: Any, select_groups: Callable[[], Mapping[Any, Any]]) -> None:
-    """Like `supervisord.runforever`, but visit only the selected groups until a shutdown."""
+    """Like `supervisord.runforever`, but visit, and at the end stop, only the selected groups."""
     Supervisor.runforever(_LoopView(supervisord, select_groups))
 
 
@@ -26,8 +25,6 @@ class _LoopView:
 
     @property
     def process_groups(self) -> Any:
-        if self.options.mood < SupervisorStates.RUNNING:
-            return {**self._supervisord.process_groups, **self._select_groups()}
         return self._select_groups()
 
     def __getattr__(self, name: str) -> Any:

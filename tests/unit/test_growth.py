@@ -14,6 +14,7 @@ from random import Random
 from types import SimpleNamespace
 
 import pytest
+from supervisor.medusa.asyncore_25 import ExitNow
 from supervisor.options import ServerOptions
 from supervisor.states import ProcessStates
 from supervisor.supervisord import Supervisor
@@ -190,6 +191,10 @@ def test_restart_in_the_endpoint(tmp_path):
             for _ in range(10):
                 daemon.runforever()
         assert (size, 42) == (len(daemon.programs()), daemon.programs()[0].pid)
+        daemon.exit()
+        with pytest.raises(ExitNow):
+            daemon.runforever()
+        assert [] == daemon.stop_groups  # each would delay the listeners' stop by up to a second
         return cost.calls
 
     small, large = map(restart_one, SIZES)

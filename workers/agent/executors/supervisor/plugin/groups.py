@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from supervisor.options import ProcessGroupConfig
 from supervisor.process import ProcessGroup
-from supervisor.states import ProcessStates
+from supervisor.states import ProcessStates, SupervisorStates
 
 from workers.agent.executors.supervisor.plugin.process_table import ProcessTable
 from workers.agent.executors.supervisor.plugin.task import TaskProcess
@@ -78,7 +78,9 @@ class TaskGroups:
     def select_for_loop(self) -> dict[str, Any]:
         """Return the groups that supervisord's loop has to visit."""
         groups = self._supervisord.process_groups
-        return {"": self._changing} | {name: groups[name] for name in groups.keys() - self._names}
+        is_stopping = self._supervisord.options.mood < SupervisorStates.RUNNING
+        names = groups if is_stopping else groups.keys() - self._names
+        return {"": self._changing} | {name: groups[name] for name in names}
 
     def on_change(self, process: TaskProcess) -> None:
         self._changing.tasks[process.settings.id] = process
