@@ -37,7 +37,7 @@ END
   systemd_runs || return 0
   systemctl daemon-reload
   [[ $(systemctl show --property=ExecStart swarmd.service) == *"swarmd unit start"* ]] ||
-    say "warning: a drop-in overrides ExecStart. Update it to match the one in \`systemctl cat swarmd\`, or the next start will time out"
+    say "Warning: a drop-in overrides ExecStart. Update it to match the one in \`systemctl cat swarmd\`, or the next start will time out"
 }
 
 # host_settings: this host's supervisord.conf, without the wrapper that place_settings may have added.
@@ -95,7 +95,7 @@ try_release() {
   "$1/bin/python" -I -c 'import swarmd.cli.main, swarmd.cli.unit, swarmd.ctl.main, workers.agent.__main__, workers.etcd.__main__, workers.manager.__main__' ||
     die "this release does not work on this host, see above; nothing was changed"
   [ -e /var/lib/swarmd/store/swarm.db ] && [ -z "$root" ] || return 0
-  "$1/bin/swarmd" store check </dev/null >"$1/store-check" 2>&1 || say "warning: store check: $(tail -n 1 "$1/store-check")"
+  "$1/bin/swarmd" store check </dev/null >"$1/store-check" 2>&1 || say "Warning: store check: $(tail -n 1 "$1/store-check")"
 }
 
 # place_settings: install supervisord.conf. If it was modified locally, keep it and write supervisord.conf.new.
