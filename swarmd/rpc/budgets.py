@@ -7,7 +7,7 @@ clients that are within their reserve.
 
 import math
 import time
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
@@ -222,7 +222,7 @@ class Accounts:
     def __init__(self, role_of: Callable[[Identity], str | None]) -> None:
         self._role_of = role_of
         self._pools = {role: _Pool(role) for role in BUDGETS}
-        self._accounts: dict[Hashable, Account] = {}
+        self._accounts: dict[Identity | UnixAccount | str, Account] = {}
 
     def for_peer(self, peer: Peer) -> Account:
         """Return the account for a new connection."""
@@ -251,16 +251,19 @@ class Accounts:
         for key, account in list(self._accounts.items()):
             if account.is_unused:
                 del self._accounts[key]
-            elif (pool := self._pool(key)) is not account.pool:
-                account.move_to(pool)
+            else:
+                self._get(key)
 
     def _get(self, key: Identity | UnixAccount | str) -> Account:
-        account = self._accounts.get(key)
+        """Return a client's account, with the budget of its current role."""
+        account, pool = self._accounts.get(key), self._pool(key)
         if account is None:
-            account = self._accounts[key] = Account(_describe(key), self._pool(key))
+            account = self._accounts[key] = Account(_describe(key), pool)
+        elif account.pool is not pool:
+            account.move_to(pool)
         return account
 
-    def _pool(self, key: Hashable) -> _Pool:
+    def _pool(self, key: Identity | UnixAccount | str | None) -> _Pool:
         if isinstance(key, UnixAccount):
             return self._pools[USER]
         role = self._role_of(key) if isinstance(key, Identity) else None

@@ -194,6 +194,14 @@ async def test_demoted_manager_cannot_charge_other_nodes(remote, roles):
         assert [] == await start_calls(demoted, 1, HEARTBEAT, LARGE, on_behalf_of("b"))
 
 
+async def test_new_connection_of_a_removed_node_gets_no_worker_budget(client, remote, roles):
+    assert OK == await heartbeat(client)
+    roles["w"] = NodeStatus.REMOVED
+    async with connect(remote, NODE) as second:
+        await second.sync()
+        assert 4 == second.settings[frames.MAX_CONCURRENT_STREAMS]
+
+
 async def test_limits_follow_role_changes(remote, roles):
     async with connect(remote, FOLLOWER) as client:
         await client.sync()
