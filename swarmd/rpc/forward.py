@@ -25,6 +25,7 @@ _ROLE: Final = "forwarded_cert_ou"
 _CLUSTER_ID: Final = "forwarded_cert_org"
 _REMOTE_ADDR: Final = "remote_addr"
 _USER: Final = "forwarded_user"
+_VERSION: Final = "forwarded_version"
 # Every manager serves these from its own state or its own copy of the store.
 _LOCAL_SERVICES: Final = frozenset(
     {
@@ -51,6 +52,13 @@ class Leader(Protocol):
     @property
     def is_local(self) -> bool:
         """Whether this manager is the leader or the only manager."""
+
+    @property
+    def version(self) -> int:
+        """The version of this manager's copy of the store."""
+
+    async def catch_up(self, version: int) -> None:
+        """Wait until this leader has applied a commit that a follower has already seen."""
 
     async def find(self, *, timeout_seconds: float, forwarded: bool) -> aio.Channel | None:
         """Wait for a leader and return a channel to it, or None if this manager is elected.
@@ -83,6 +91,11 @@ def is_forwarded(metadata: Iterable[Any]) -> bool:
     return any(key == _FORWARDED for key, _ in metadata)
 
 
+def follower_version(metadata: Iterable[Any]) -> int:
+    """Return the store version of the manager that forwarded the call, or 0 if it is unknown."""
+    return next((int(value) for key, value in metadata if key == _VERSION), 0)
+
+
 def encode_caller(caller: Caller) -> Metadata:
     """Encode the caller's identity as metadata. Empty values mean an anonymous caller.
 
@@ -113,9 +126,12 @@ def decode_caller(metadata: Metadata) -> Peer | None:
 
 
 async def forward_call(
-    method: MethodDescriptor, channel: aio.Channel, request: Any, context: Any
+    method: MethodDescriptor, channel: aio.Channel, version: int, request: Any, context: Any
 ) -> AsyncGenerator[Any, None]:
     """Forward a call, yield the leader's responses and raise its errors as SwarmError.
+
+    A follower can apply a commit before the leader does. It sends its store `version`, so that the
+    response is not older than the events that its watches have already delivered.
 
     Raises UnavailableError if the leader changes. The call may then have taken effect, fully or in
     part.
@@ -126,6 +142,7 @@ async def forward_call(
         *encode_caller(context.caller),
         *_forwardable_metadata(context.invocation_metadata()),
         NO_RECEIVE_LIMIT,
+        (_VERSION, str(version)),
     )
     request_errors: list[SwarmError] = []
 

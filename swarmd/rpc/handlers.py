@@ -3,13 +3,12 @@
 import contextlib
 import importlib
 import inspect
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from functools import partial
 from typing import Any, Final
 
 from google.protobuf.descriptor import MethodDescriptor, ServiceDescriptor
 from google.protobuf.message_factory import GetMessageClass
-from grpc import aio
 
 from swarmd.clock import Clock
 from swarmd.errors import (
@@ -25,6 +24,7 @@ from swarmd.rpc.calls import Call
 from swarmd.rpc.forward import (
     LEADER_TIMEOUT_SECONDS,
     Leader,
+    follower_version,
     forward_call,
     is_forwarded,
     is_read_only,
@@ -170,12 +170,7 @@ class Handlers:
         context: CallContext,
         call: Call,
     ) -> None:
-        leader_channel = await self._route(method, context)
-        respond = (
-            implementation
-            if leader_channel is None
-            else partial(forward_call, method, leader_channel)
-        )
+        respond = await self._route(method, context) or implementation
         async with contextlib.aclosing(respond(request, context)) as replies:
             async for reply in replies:
                 context.check()
@@ -187,20 +182,23 @@ class Handlers:
         method: MethodDescriptor,
         context: CallContext,
         timeout_seconds: float = LEADER_TIMEOUT_SECONDS,
-    ) -> aio.Channel | None:
-        """Return a channel to the leader, or None if this manager should serve the call.
+    ) -> Callable[[Any, CallContext], AsyncGenerator[Any, None]] | None:
+        """Return a function that forwards the call, or None if this manager should serve it.
 
         Raises like `context.check` if the caller is not authorized.
         """
-        leader_channel = None
-        if self._leader is not None and not self._leader.is_local and requires_leader(method):
-            forwarded = is_forwarded(context.invocation_metadata())
-            leader_channel = await self._leader.find(
-                timeout_seconds=timeout_seconds, forwarded=forwarded
-            )
-        context.handled_locally = leader_channel is None
+        forward, leader = None, self._leader
+        if leader is not None and requires_leader(method):
+            if context.caller.forwarded_by:
+                await leader.catch_up(follower_version(context.invocation_metadata()))
+            if not leader.is_local:
+                forwarded = is_forwarded(context.invocation_metadata())
+                channel = await leader.find(timeout_seconds=timeout_seconds, forwarded=forwarded)
+                if channel is not None:
+                    forward = partial(forward_call, method, channel, leader.version)
+        context.handled_locally = forward is None
         context.check()
-        return leader_channel
+        return forward
 
     async def _reply(
         self,
@@ -212,13 +210,11 @@ class Handlers:
         """Return the response from this manager or the leader, retrying if that is safe."""
         deadline = self._clock.monotonic() + LEADER_TIMEOUT_SECONDS
         while True:
-            leader_channel = await self._route(method, context, deadline - self._clock.monotonic())
+            forward = await self._route(method, context, deadline - self._clock.monotonic())
             try:
-                if leader_channel is None:
+                if forward is None:
                     return await implementation(request, context)
-                return await read_single_response(
-                    forward_call(method, leader_channel, request, context)
-                )
+                return await read_single_response(forward(request, context))
             except UnavailableError as error:
                 can_retry = isinstance(error, NotLeaderError) or is_read_only(method)
                 if self._leader is None or method.client_streaming or not can_retry:

@@ -1,5 +1,6 @@
 """A three-manager cluster loses no writes with slow disks, clock jumps or expired certificates."""
 
+import asyncio
 import contextlib
 import os
 import shutil
@@ -13,6 +14,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
+from swarmd.api.enums import ANY_ACTION
+from swarmd.ctl.client.connection import Settings, connect
 from swarmd.state.state_dir import StateDir
 from tests.faults.quorum.conftest import QuorumCluster
 from tests.support.cluster import RealNode, wait
@@ -72,6 +75,26 @@ def test_slow_leader_disk_loses_no_writes(
             load.wait_written(6, 120)
         load.wait_written(10)
     load.check()
+
+
+def test_read_through_a_follower_is_not_older_than_its_watch(managers: QuorumCluster) -> None:
+    """The leader's slow disk makes the follower apply the write first."""
+    follower, leader = managers.wait_raft_follower(), managers.leader
+
+    async def read_after_event() -> list[str]:
+        async with connect(Settings(follower.socket)) as control:
+            request = api.WatchRequest(entries=[{"kind": "config", "action": ANY_ACTION}])
+            events = aiter(control.watch.Watch(request))
+            await anext(events)
+            spec = api.ConfigSpec(annotations={"name": "watched"}, data=b"x")
+            write = control.api.CreateConfig(api.CreateConfigRequest(spec=spec))
+            await anext(events)
+            listed = await control.api.ListConfigs(api.ListConfigsRequest())
+            await write
+            return [config.spec.annotations.name for config in listed.configs]
+
+    with slow_disk(leader, seconds=_SLUGGISH_SECONDS):
+        assert "watched" in asyncio.run(read_after_event())
 
 
 def test_leader_survives_sluggish_disks(managers: QuorumCluster) -> None:

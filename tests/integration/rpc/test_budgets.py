@@ -257,6 +257,7 @@ async def test_grpcio_bandwidth_probes_and_cancellations_are_not_limited(remote)
 
 class RemoteLeader:
     is_local = False
+    version = 0
 
     def __init__(self, channel):
         self._channel = channel

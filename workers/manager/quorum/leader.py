@@ -55,6 +55,15 @@ class LeaderConnection:
         """Whether this manager leads. The lease is rechecked in case the process was paused."""
         return self._store.is_writable and self._lease.held
 
+    @property
+    def version(self) -> int:
+        return self._store.version
+
+    async def catch_up(self, version: int) -> None:
+        if self._store.version < version:
+            async with self._store.pause_writes():  # waits for the commit in progress
+                pass
+
     async def run(self) -> None:
         """Close the channel after a leader change, since pending calls may never complete."""
         while True:
