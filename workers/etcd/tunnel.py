@@ -171,5 +171,13 @@ async def relay(first: Streams, second: Streams) -> None:
     for _, writer in (first, second):
         if (connection := writer.get_extra_info("socket")) is not None:
             with contextlib.suppress(OSError):  # a Unix socket, or already closed
-                connection.setsockopt(socket.IPPROTO_TCP, _TCP_THIN_LINEAR_TIMEOUTS, 1)
+                _use_linear_timeouts(connection)
     await streams.relay(first, second)
+
+
+def _use_linear_timeouts(connection: socket.socket) -> None:
+    connection.setsockopt(socket.IPPROTO_TCP, _TCP_THIN_LINEAR_TIMEOUTS, 1)
+    # The option has no effect in the initial slow start, which BBR never leaves on a connection
+    # with little traffic. Reno leaves it at the first loss, and is available to every user.
+    if connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, 16).startswith(b"bbr"):
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, b"reno")

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import socket
 import tempfile
 import time
 from collections.abc import AsyncIterator
@@ -16,7 +17,7 @@ from swarmd.security.identity import WORKER
 from swarmd.security.root_ca import RootCA
 from tests.unit.security.builders import make_certificates
 from workers.etcd.peer_listener import MAX_PENDING_HANDSHAKES, PeerListener
-from workers.etcd.tunnel import connect
+from workers.etcd.tunnel import connect, relay
 
 NOW = time.time()
 LONG_AGO = NOW - 120 * 24 * 3600
@@ -99,3 +100,18 @@ async def test_idle_connections_do_not_block_members(address: str):
             writer.write(PREFACE)
             assert ACCEPTED == await reader.readexactly(1)
         assert await can_connect(address, make_certificates(ROOT, NOW, node_id="m"))
+
+
+async def test_relay_replaces_bbr_which_disables_linear_timeouts(address: str):
+    streams = await connect(address, "own", lambda: LOCAL_CERTIFICATES)
+    with streams[1].get_extra_info("socket").dup() as connection:
+        try:
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, b"bbr")
+        except OSError:
+            streams[1].close()
+            pytest.skip("BBR is not available")
+        near, far = socket.socketpair()
+        far.close()
+        await relay(streams, await asyncio.open_unix_connection(sock=near))
+        algorithm = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, 16)
+    assert b"reno" == algorithm.rstrip(b"\0")
