@@ -136,6 +136,7 @@ class Runtime:
             clock,
             host=host.network,
             encryption=host.encryption(node_id),
+            problems=problems,
             disabled=config.networks == "off",
             data_path=config.data_path_addr,
         )

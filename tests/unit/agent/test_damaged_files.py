@@ -57,7 +57,13 @@ def test_components_start_and_keep_their_identity(state_dir, name, damage):
     assert not routing.view.value.is_known
     encryption = Encryption("n1", state_dir.wireguard_key)
     driver = OverlayDriver(
-        "n1", routing.view, state_dir.attachments, clock, host=NetworkHost(), encryption=encryption
+        "n1",
+        routing.view,
+        state_dir.attachments,
+        clock,
+        host=NetworkHost(),
+        encryption=encryption,
+        problems=problems,
     )
     assert "n1" == driver.node.id
     assert FollowResponse() == load_snapshot(state_dir).discovery

@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from swarmd import api
+from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.concurrency import Watched, background
 from swarmd.system.commands import CommandError
 from tests.fakes.clock import FakeClock
@@ -23,6 +24,7 @@ from workers.agent.networks.overlay.encryption import Encryption
 from workers.agent.networks.overlay.kernel import Kernel
 from workers.agent.networks.overlay.observed import HostState
 from workers.agent.networks.view import RoutingView
+from workers.agent.problems import Problems
 
 WEB = task("busybox", "10.0.1.7/24")
 
@@ -94,6 +96,7 @@ def make_driver(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     def make(host: FakeKernel, **options) -> OverlayDriver:
         view = Watched(RoutingView(is_known=True))
         options.setdefault("encryption", FakeEncryption())
+        options.setdefault("problems", Problems())
         overlay = OverlayDriver(
             "n1", view, tmp_path / "attachments", FakeClock(), host=NetworkHost(), **options
         )
@@ -182,6 +185,23 @@ async def test_network_of_a_crashed_task_is_kept_for_its_replacement(make_driver
     assert 1 == await overlay._loop._run_pass() == host.inspections
     assert overlay.task_networks(WEB)
     overlay._clock.advance(seconds=1)
+    await overlay._loop._run_pass()
+    assert not overlay._installed
+
+
+@pytest.mark.parametrize(("seconds", "error"), [(1, ""), (120, "still unreachable")])
+async def test_bridge_is_kept_while_the_engine_restarts(make_driver, seconds, error):
+    active, problems = [STOPPING], Problems()
+    overlay = make_driver(FakeKernel(), problems=problems)
+    await overlay.configure(NODE)
+    overlay._active_tasks = lambda: active
+    await overlay._loop._run_pass()
+    problems.set(ProblemKind.CONTAINERS, "unreachable")
+    active.clear()
+    await overlay._loop._run_pass()
+    assert overlay._installed
+    overlay._clock.advance(seconds=seconds)
+    problems.set(ProblemKind.CONTAINERS, error)
     await overlay._loop._run_pass()
     assert not overlay._installed
 

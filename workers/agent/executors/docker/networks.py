@@ -29,6 +29,7 @@ from workers.agent.executors.errors import ExecutorError, GoneError, InProgressE
 log = get_logger(__name__)
 _BRIDGE: Final = "com.docker.network.bridge.name"
 _GATEWAY_MODE: Final = "com.docker.network.bridge.gateway_mode_ipv4"
+_STALE_RECORD: Final = "networks have same bridge name"
 _RELEASE_POLL_SECONDS: Final = 0.3
 _MTU: Final = "com.docker.network.driver.mtu"
 
@@ -71,6 +72,8 @@ class BridgeNetworks:
             async with self._lock:
                 await self._ensure(network)
         except ExecutorError as error:
+            if _STALE_RECORD in str(error):
+                raise ExecutorError(self._describe_stale_record(network)) from error
             # After a move, the engine's own overlay keeps the subnet until its tasks have stopped.
             if not await self._engine.call(lambda client: client.networks(ids=[network.id])):
                 raise
@@ -78,6 +81,14 @@ class BridgeNetworks:
             raise InProgressError(
                 f"waiting for Docker Engine to release network {network.name}"
             ) from error
+
+    def _describe_stale_record(self, network: AttachedNetwork) -> str:
+        database = f"{self._engine.info.get('DockerRootDir')}/network/files/local-kv.db"
+        return (
+            f"Docker Engine has a stale record of network {network.name} ({_STALE_RECORD}):"
+            f" stop the engine, delete {database} and start the engine."
+            " Networks that swarmd did not create must then be created again"
+        )
 
     async def _ensure(self, network: AttachedNetwork) -> None:
         name = network_name(network)

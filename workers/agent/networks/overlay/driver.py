@@ -33,12 +33,14 @@ from workers.agent.networks.isolation.ruleset import Policy, node_sources
 from workers.agent.networks.overlay import desired, host_description, plan, wireguard
 from workers.agent.networks.overlay.desired import HostNetwork
 from workers.agent.networks.overlay.encryption import Encryption
+from workers.agent.networks.overlay.engine_restarts import EngineRestarts
 from workers.agent.networks.overlay.observed import HostState
 from workers.agent.networks.overlay.peer_addresses import resolve_peers
 from workers.agent.networks.overlay.recent_tasks import LINGER_SECONDS, RecentTasks
 from workers.agent.networks.overlay.saved_node import SavedNode
 from workers.agent.networks.overlay.wireguard import Tunnel
 from workers.agent.networks.view import RoutingView
+from workers.agent.problems import Problems
 from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
@@ -59,6 +61,7 @@ class OverlayDriver:
         *,
         host: NetworkHost,
         encryption: Encryption,
+        problems: Problems,
         disabled: bool = False,
         data_path: str = "",
     ) -> None:
@@ -108,6 +111,7 @@ class OverlayDriver:
         self._mtus: dict[str, int] = {}
         self._active_tasks: Callable[[], Iterable[api.Task]] = tuple
         self._recent = RecentTasks()
+        self._engine_restarts = EngineRestarts(problems)
         self._on_change: Callable[[], None] = lambda: None
 
     @property
@@ -329,6 +333,8 @@ class OverlayDriver:
         port = self.node.VXLANUDPPort or DEFAULT_DATA_PATH_PORT
         tunnel = wireguard.desired_tunnel(self.node.id, port, encrypted, peers)
         used = desired.networks_in_use(active_tasks) | ({wireguard.DEVICE_ID} if tunnel else set())
+        if self._engine_restarts.is_restarting(self._clock.monotonic()):
+            used |= self._installed.keys()
         sources = node_sources(peers.values())
         private = private_tasks.find([*self._active_tasks()], has_proxy=self._has_proxy)
         is_new = (required, used, tunnel) != self._applied or bool(
