@@ -305,6 +305,11 @@ RULES: Final[tuple[Rule, ...]] = (
         cause=Cause.NOT_LISTENING,
     ),
     Rule(
+        "It listens only on a loopback address, which its published port cannot reach",
+        lambda r: r.is_serving and TaskCondition.LOOPBACK_ONLY.holds(r.status),
+        State.UNREACHABLE,
+    ),
+    Rule(
         "Its private temporary directory is full",
         lambda r: r.is_serving and TaskCondition.TEMPORARY_FULL.holds(r.status),
         State.UNHEALTHY,

@@ -15,6 +15,7 @@ NOW = 1_700_000_000
 S, Update = api.TaskState, api.UpdateStatus
 EXIT = "task: non-zero exit (3)"
 TAKEN = "port conflict: nginx (process 7) listens on published port 80/tcp"
+PRIVATE = "listens only on ::1, which published port 80 cannot reach: make the program listen on ::"
 NOT_YET = "not listening on port 80 yet"
 CLOSED = "not listening on port 80, although its process is running"
 FULL = "temporary directory /tmp is full: delete files, or bind a directory there"
@@ -278,6 +279,7 @@ CASES = {
         web(), [up(err="kept on box")], "unreachable: kept on box", is_node_down=True
     ),
     "port is taken": Case(web(), [up(err=TAKEN)], f"unreachable: {TAKEN}", "failed"),
+    "listens on loopback": Case(web(), [up(err=PRIVATE)], f"unreachable: {PRIVATE}", "converged"),
     "no port any more": well(web(), [up(message=UNOPENED)]),
     "port is not open": Case(web(ports=[80]), [up(message=UNOPENED)], f"starting: {UNOPENED}"),
     "no room": Case(

@@ -75,7 +75,7 @@ def summarize(service, history, **fields):
             "failing",
         ),
         (web(), [Run(S.FAILED, err=TAKEN, message=UNOPENED)], "backoff"),
-        (web(), [up(err="listens only on loopback")], "running: listens only"),
+        (web(), [up(err="reload failed: x")], "running: reload failed"),
         (web(), [Run(S.ASSIGNED, err="kept on box")], "pending: kept on box"),
         (web(), [up(), Run(S.STARTING)], "running"),
         (web(restart=NEVER), [Run(S.FAILED)], "backoff"),
