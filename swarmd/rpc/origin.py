@@ -16,18 +16,22 @@ _MAX_BYTES: Final = 512
 _MAX_CHARS: Final = 60  # fits two fields into _MAX_BYTES in any script
 
 
-def encode(author: str, client: str = "", *, deploys_stack: bool = False) -> tuple[str, bytes]:
+def encode(
+    author: str, client: str = "", *, deploys_stack: bool = False, batch: str = ""
+) -> tuple[str, bytes]:
     """Return the metadata entry for the fields of `Service.Origin`."""
     author, client = (
         text[:_MAX_CHARS].encode(errors="replace").decode() for text in (author, client)
     )
-    origin = api.Service.Origin(author=author, client=client, deploys_stack=deploys_stack)
+    origin = api.Service.Origin(
+        author=author, client=client, deploys_stack=deploys_stack, batch=batch
+    )
     return _KEY, origin.SerializeToString()
 
 
-def of_command(client: str, *, deploys_stack: bool) -> tuple[str, bytes]:
+def of_command(client: str, *, deploys_stack: bool, batch: str = "") -> tuple[str, bytes]:
     """Return the metadata entry of a command, whose author is the user who ran it or sudo."""
-    return encode(invoking_user(), client, deploys_stack=deploys_stack)
+    return encode(invoking_user(), client, deploys_stack=deploys_stack, batch=batch)
 
 
 def decode(metadata: Iterable[tuple[str, Any]]) -> api.Service.Origin:

@@ -63,6 +63,7 @@ class Cluster:
         self.on_tasks: Callable[[Collection[str]], None] = lambda _: None
         self.wakeup, self._notifier = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         self._settings = settings
+        self._batch = ""
         self._callbacks = queue.SimpleQueue[Callable[[], object]]()
         self._requests = queue.SimpleQueue[Callable[[], None]]()
         self._control: Control | None = None
@@ -104,6 +105,10 @@ class Cluster:
         change = self._change(call, names, _CHANGE_SECONDS, is_patient=is_patient)
         future = asyncio.run_coroutine_threadsafe(change, self._loop)
         future.add_done_callback(lambda _: self._post(partial(on_done, _describe(future))))
+
+    def begin_revision(self) -> None:
+        """Make the following changes one revision of the stack, which a rollback undoes."""
+        self._batch = os.urandom(8).hex()
 
     def call(self, call: Call[T]) -> T:
         """Wait for a short call that changes nothing, or raise SwarmError."""
@@ -240,6 +245,7 @@ class Cluster:
     async def _attempt(self, call: Call[T]) -> T:
         if (control := self._control) is None:
             raise UnavailableError(_NO_MANAGER)
+        control.batch = self._batch
         try:
             return await call(control)
         except aio.AioRpcError as error:

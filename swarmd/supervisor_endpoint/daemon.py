@@ -218,6 +218,7 @@ class Daemon(Supervisor):  # type: ignore[misc]
                 process.options, process.uid = self.options, owner.uid or process.uid
         for notice in filter(None, (*stack.notices, self._describe_fixed(source))):
             self.options.logger.warn(notice)
+        self.cluster.begin_revision()
         self._source, self._groups.declared = source, list(stack.services.values())
         self.options.process_group_configs = source.parsed.process_group_configs
         return stack

@@ -497,6 +497,7 @@ class Service(_message.Message):
         DEPLOYS_STACK_FIELD_NUMBER: _builtins.int
         LIMITED_FIELD_NUMBER: _builtins.int
         GRANT_IDS_FIELD_NUMBER: _builtins.int
+        BATCH_FIELD_NUMBER: _builtins.int
         author: _builtins.str
         """Such as "alice" or "user alice (Docker API)". The manager adds the hostname."""
         client: _builtins.str
@@ -505,6 +506,8 @@ class Service(_message.Message):
         """Set if the client's only purpose is to deploy one stack."""
         limited: _builtins.bool
         """Set by the manager if the client is not an admin."""
+        batch: _builtins.str
+        """Shared by the operations of one `supervisorctl update`, which form one revision of a stack."""
         @_builtins.property
         def grant_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
             """Set by the manager: the grants of a limited client, which bound its rollbacks."""
@@ -517,10 +520,11 @@ class Service(_message.Message):
             deploys_stack: _builtins.bool = ...,
             limited: _builtins.bool = ...,
             grant_ids: _abc.Iterable[_builtins.str] | None = ...,
+            batch: _builtins.str = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "client", b"client", "deploys_stack", b"deploys_stack", "grant_ids", b"grant_ids", "limited", b"limited"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "batch", b"batch", "client", b"client", "deploys_stack", b"deploys_stack", "grant_ids", b"grant_ids", "limited", b"limited"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

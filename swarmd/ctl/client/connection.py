@@ -112,6 +112,8 @@ class Control:
         self._token = os.urandom(8).hex()
         self.deploys_stack = False
         """Whether all changes made through this connection form one revision of a stack."""
+        self.batch = ""
+        """If set, the operations with this value form one revision of a stack."""
 
     async def call(self, method: str, request: Any, **options: Any) -> Any:
         """Call a method of the control API by name."""
@@ -126,7 +128,7 @@ class Control:
     def _get_origin(self) -> tuple[str, bytes]:
         from swarmd.rpc import origin  # noqa: PLC0415 - deferred for startup time
 
-        return origin.of_command(self._token, deploys_stack=self.deploys_stack)
+        return origin.of_command(self._token, deploys_stack=self.deploys_stack, batch=self.batch)
 
     def __getattr__(self, name: str) -> Any:
         if name not in STUBS:

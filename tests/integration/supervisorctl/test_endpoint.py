@@ -195,6 +195,23 @@ def test_update_is_a_release_that_can_be_rolled_back(site):
     wait(lambda: "web" not in site.node.ctl("service", "ls").stdout, "the removal")
 
 
+def test_rollback_undoes_every_group_of_the_last_update(site):
+    def update(version, **others):
+        site.programs(**dict.fromkeys(("web", "mail"), f"{SLEEP}environment=V={version}"), **others)
+        site.ctl("update")
+        site.wait(**dict.fromkeys(("web", "mail", *others), "RUNNING"))
+
+    site.programs(web=SLEEP, old=SLEEP)
+    site.deploy()
+    update(1)
+    site.write("old", "")
+    update(2, new=SLEEP)
+    site.shell.run("rollback supervisor")
+    site.wait(web="RUNNING", mail="RUNNING", old="RUNNING")
+    assert site.states().keys() == {"web", "mail", "old"}
+    assert [site.environment(name)["V"] for name in ("web", "mail")] == ["1", "1"]
+
+
 def test_failed_deployment_keeps_earlier_updates(site):
     site.programs(web=f"{SLEEP}environment=V=1", old=SLEEP)
     site.deploy()

@@ -116,6 +116,7 @@ class Plan:
                 deploys_stack=True,
                 limited=origin.limited,
                 grant_ids=origin.grant_ids,
+                batch=origin.batch,
             ),
             since=times.timestamp(self.now),
             timeout_seconds=request.timeout_seconds,

@@ -20,6 +20,7 @@ from workers.manager.history import service_history
 
 MAX_GAP_SECONDS: Final = 60.0
 """The longest pause within one revision, for clients that may be making unrelated changes."""
+_MAX_BATCH_GAP_SECONDS: Final = 3_600.0  # an update waits for each group to stop
 _ID_LENGTH: Final = 25
 _DEPLOYMENTS: Final = frozenset({RevisionNote.CREATE, RevisionNote.UPDATE})
 _SERVICE_ROLLBACKS: Final = frozenset({RevisionNote.ROLLBACK, RevisionNote.AUTOMATIC_ROLLBACK})
@@ -74,6 +75,9 @@ def add_change(
     last = history.revisions[-1] if history.revisions else StackRevision()
     if last.number and _continues(last, service_name, note):
         last.note.time.CopyFrom(note.time)
+        if note.origin.batch:  # The earlier operations of the batch may have succeeded.
+            last.note.origin.CopyFrom(note.origin)
+            last.outcome = last.outcome if has_failed(last) else StackRevision.UNKNOWN
     else:
         last = history.revisions.add(number=last.number + 1, members=last.members, note=note)
         if note.cause != RevisionNote.STACK_ROLLBACK:
@@ -175,11 +179,15 @@ def last_working(history: Sequence[StackRevision]) -> StackRevision | None:
 def _continues(last: StackRevision, service_name: str, note: RevisionNote) -> bool:
     """Return whether a change is part of the operation that made the last revision."""
     causes = {last.note.cause, note.cause}
-    if last.note.origin != note.origin or (len(causes) > 1 and not causes <= _DEPLOYMENTS):
+    gap = times.seconds(note.time) - times.seconds(last.note.time)
+    if len(causes) > 1 and not causes <= _DEPLOYMENTS:
+        return False
+    if note.origin.batch:
+        return last.note.origin.batch == note.origin.batch and gap <= _MAX_BATCH_GAP_SECONDS
+    if last.note.origin != note.origin:
         return False
     if note.origin.deploys_stack or note.cause == RevisionNote.UNKNOWN:
         return True
-    gap = times.seconds(note.time) - times.seconds(last.note.time)
     is_open = last.outcome != StackRevision.SUCCEEDED and service_name not in last.changes
     return is_open and gap <= MAX_GAP_SECONDS
 
