@@ -10,7 +10,7 @@ from swarmd import api
 from swarmd.api import defaults, nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import breakers, dependencies, moves, stopping
+from swarmd.api.lifecycle import breakers, dependencies, moves, stopping, task_restarts
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import canaries, reports, verdicts
 from swarmd.api.releases.payload_versions import superseded_warnings
@@ -73,6 +73,18 @@ def has_stayed_up(tx: ReadTx, status: Status, now: float) -> bool:
     summary = Summary(facts_of(tx, status.service, now))
     judged = (item for item in summary.replicas if item.slot.newest.id in task_ids)
     return has_worked(judged, defaults.monitor(status.service.spec.update))
+
+
+def has_crashed_since(tx: ReadTx, service: api.Service, since: float, now: float) -> bool:
+    """Return whether a replica has crashed since then, and its replacement is not yet stable."""
+    monitor = defaults.monitor(service.spec.update)
+    return any(
+        failures.has_failed(last)
+        and tasks.since(last) >= since
+        and not task_restarts.exited_after_start(last, monitor)
+        for replica in Summary(facts_of(tx, service, now)).replicas
+        if (last := replica.exits.last) is not None and replica.state is not State.STOPPED
+    )
 
 
 def get_status(

@@ -22,6 +22,7 @@ from workers.manager.deployments.status_cache import StatusCache
 from workers.manager.deployments.statuses import (
     Status,
     cannot_progress,
+    has_crashed_since,
     has_stayed_up,
     hostname_of,
     only_fails,
@@ -145,7 +146,8 @@ class Tracker:
     statuses: StatusCache = field(default_factory=StatusCache)
     monitor_ends_at: float = math.inf
     """The monotonic time at which the first of the current monitor periods ends."""
-    _converged: set[str] = field(default_factory=set)
+    _converged: dict[str, tuple[float, frozenset[str]]] = field(default_factory=dict)
+    """When each service first converged, and with which tasks."""
     _periods: dict[tuple[str, str], tuple[object, float]] = field(default_factory=dict)
     _monotonic: float = math.inf
     _unobserved: float = 0.0  # the seconds since the previous decision
@@ -222,12 +224,27 @@ class Tracker:
             if verdict is Verdict.CONVERGED and _is_on_trial(tx, deployment, status, now):
                 verdict = Verdict.WAITING
             if verdict is Verdict.CONVERGED:
-                self._converged.add(member.name)  # a later restart does not delay the others
-            elif verdict is Verdict.FAILED:
+                self._converged.setdefault(member.name, (now, status.progress.task_ids))
+            if verdict is Verdict.FAILED:
                 failed[member.name] = status
-            elif member.name not in self._converged:
+            elif member.name not in self._converged or self._has_relapsed(
+                tx, deployment, member, status, now
+            ):
                 waiting[member.name] = status
         return statuses, failed, waiting
+
+    def _has_relapsed(
+        self, tx: ReadTx, deployment: Deployment, member: Member, status: Status, now: float
+    ) -> bool:
+        """Return whether a new release has crashed since it converged, and is not stable yet.
+
+        Any other restart does not delay the deployment.
+        """
+        converged_at, task_ids = self._converged[member.name]
+        is_release = deployment.state == Deployment.RUNNING and not _has_steps(deployment)
+        if not (is_release and member.change) or status.progress.task_ids == task_ids:
+            return False
+        return has_crashed_since(tx, status.service, converged_at, now)
 
     def _confirm(self, tx: ReadTx, member: Member, status: Status, now: float) -> Verdict:
         """Return the verdict once it has lasted for the monitor period, and WAITING until then."""
