@@ -6,7 +6,7 @@ from enum import Enum, StrEnum, auto
 from typing import Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import conditions, defaults, services, tasks, times
+from swarmd.api import conditions, defaults, services, supervisor_programs, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import moves, task_restarts
 from swarmd.api.replicas import failures, loops
@@ -158,6 +158,17 @@ def _has_succeeded(replica: Replica) -> bool:
     return not replica.slot.active and replica.status.state == _Task.COMPLETE
 
 
+def _has_exited_too_quickly(replica: Replica) -> bool:
+    task = replica.task
+    return (
+        _has_succeeded(replica)
+        and supervisor_programs.LABEL in task.service_annotations.labels
+        and defaults.restart_condition(task.spec) == api.RestartPolicy.ON_FAILURE
+        and failures.measured_uptime(task) is not None
+        and not task_restarts.exited_after_start(task)
+    )
+
+
 def _is_held(replica: Replica) -> bool:
     return replica.task.desired_state == _Task.READY
 
@@ -212,6 +223,12 @@ RULES: Final[tuple[Rule, ...]] = (
         lambda r: _has_succeeded(r) and tasks.belongs_to_job(r.task),
         State.COMPLETE,
         lambda _: "",
+    ),
+    Rule(
+        "It has `autorestart=unexpected` in a supervisord.conf, and exited with 0 while starting",
+        _has_exited_too_quickly,
+        State.FAILED,
+        lambda _: "exit 0 within its startsecs; not restarted: set startsecs=0 or autorestart=true",
     ),
     Rule(
         "It has exited with 0, and is not restarted",

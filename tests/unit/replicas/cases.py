@@ -9,6 +9,7 @@ from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.replicas import sources
 from swarmd.api.replicas.summary import Summary
+from swarmd.api.supervisor_programs import LABEL, Identity
 from tests.support import builders
 
 NOW = 1_700_000_000
@@ -26,6 +27,7 @@ AWAITS_UNIT = "its stack has not started in this boot: see `systemctl status sup
 NEVER = {"condition": "NONE"}
 HOURLY = {"condition": "ANY", "delay": {"seconds": 3600}}
 RECYCLES = {"swarmd.min-uptime": "1s"}
+PROGRAM = {LABEL: Identity("web", "web", "web", 999, 999, 3, "").encode()}
 NEEDS_DB = {labels.DEPENDS_ON: "db=healthy"}
 
 
@@ -178,6 +180,12 @@ CASES = {
     ),
     "recovered": well(web(), [*exits(14, 12, 10), up(5)]),
     "recycles": well(web(options=RECYCLES), [*clean_exits(6, 4, 2), up(1)]),
+    "exited within startsecs": Case(
+        web(restart={"condition": "ON_FAILURE"}, options=RECYCLES | PROGRAM),
+        clean_exits(9, uptime=0, marks={"uptime": 0.1}),
+        "failed: exit 0 within its startsecs",
+        "failed",
+    ),
     "exited": well(web(restart=NEVER), clean_exits(9), "exited: exit 0; not restarted"),
     "runs hourly": well(
         web(restart=HOURLY), [*clean_exits(7200, 3600, 1), held(3)], "scheduled: restart 3"
