@@ -32,6 +32,7 @@ from swarmd.supervisor_endpoint import callers, limits
 from swarmd.supervisor_endpoint.cluster import Cluster
 from swarmd.supervisor_endpoint.groups import Group, Groups
 from swarmd.supervisor_endpoint.process import Process
+from swarmd.supervisor_endpoint.unfinished_stops import UnfinishedStops
 from swarmd.system.supervisor_loop import run_loop
 
 _ADD_SECONDS: Final = 10.0
@@ -63,6 +64,7 @@ class Daemon(Supervisor):  # type: ignore[misc]
         super().__init__(options)
         self.cluster = cluster
         self.log_budget = limits.LogBudget()
+        self.unfinished_stops = UnfinishedStops(cluster, settings.stack)
         self.enter_phase: Callable[[Phase], None] = lambda _: None
         self.on_valid_files: Callable[[], None] = lambda: None
         self._settings = settings
@@ -81,6 +83,11 @@ class Daemon(Supervisor):  # type: ignore[misc]
         options.poller.register_readable(cluster.wakeup)
         self.start_listeners()
         self._groups.update()
+
+    @property
+    def is_ending(self) -> bool:
+        """Whether the stack or the endpoint is stopping, so that no client can start a program."""
+        return self.cluster.is_stopping or self.options.mood == SupervisorStates.SHUTDOWN
 
     def runforever(self) -> None:
         run_loop(self, lambda: self._pools)  # the node runs the other groups
@@ -109,6 +116,7 @@ class Daemon(Supervisor):  # type: ignore[misc]
             self._finish_removals()
         except SwarmError as error:
             self.options.logger.critical(f"failed to change the groups: {error}")
+        self.unfinished_stops.save(is_last=self.is_ending)
         while self._changes:
             self._submit(self._changes.pop(0))
         if self.cluster.is_upgraded:  # the node restarts this process with the new version

@@ -19,6 +19,7 @@ from swarmd.state.stack_gates import Phase
 from swarmd.supervisor_endpoint import limits
 from swarmd.supervisor_endpoint.daemon import Change
 from swarmd.supervisor_endpoint.process import Process
+from swarmd.supervisor_endpoint.unfinished_stops import ClientStops
 
 Method = Callable[..., Any]
 
@@ -93,6 +94,9 @@ class Interface(Original):  # type: ignore[misc]
         _, process = self._getGroupAndProcess(name)
         if not isinstance(process, Process) or process.state in RUNNING_STATES:
             return super().startProcess(name, wait)
+        limits.Channel.current.stops.task_ids.clear()  # the next stop begins another command
+        unfinished, task_id = self.supervisord.unfinished_stops, process.view.task.id
+        unfinished.add([task_id])  # unless the start is accepted
         try:
             process.get_execv_args()
         except ProcessException as error:
@@ -100,6 +104,7 @@ class Interface(Original):  # type: ignore[misc]
             raise RPCError(fault, str(error)) from error
         if process.state == Code.STOPPING:
             raise RPCError(Faults.ABNORMAL_TERMINATION, name)
+        unfinished.discard([task_id])
         change = self.supervisord.request(operations.start, process)
         return _deferred(_started(change, process, name, process.starts + bool(wait)))
 
@@ -110,10 +115,27 @@ class Interface(Original):  # type: ignore[misc]
             return super().stopProcess(name, wait)
         if process.state not in RUNNING_STATES:
             self._end_retries([process])
+            self.supervisord.unfinished_stops.discard([process.view.task.id])
             raise RPCError(Faults.NOT_RUNNING, name)
         self.supervisord.spare_caller(process)
         change = self.supervisord.request(operations.stop, process)
-        return _deferred(_stopped(change, process, name, wait))
+        client = limits.Channel.current.stops
+        client.task_ids.add(process.view.task.id)
+        client.pending += 1
+        self.supervisord.unfinished_stops.add(client.task_ids)
+        return _deferred(self._confirm(client, _stopped(change, process, name, wait)))
+
+    def _confirm(
+        self, client: ClientStops, stop: Generator[None, None, bool]
+    ) -> Generator[None, None, bool]:
+        """Follow a stop. This does not finish if the client disconnects first."""
+        try:
+            result = yield from stop
+        finally:
+            client.pending -= 1
+        if not (client.pending or self.supervisord.is_ending):
+            self.supervisord.unfinished_stops.discard(client.task_ids)
+        return result
 
     @_override()
     def stopProcessGroup(self, name: str, wait: bool = True) -> Any:

@@ -9,6 +9,7 @@ from supervisor.http import deferring_http_channel
 from supervisor.medusa.asyncore_25 import socket_map
 from supervisor.xmlrpc import Faults, RPCError
 
+from swarmd.supervisor_endpoint.unfinished_stops import ClientStops
 from swarmd.text import strip_colors
 
 _NOT_XML: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f]")
@@ -32,6 +33,7 @@ class Channel(deferring_http_channel):  # type: ignore[misc]
         others = [channel for channel in _channels() if channel.server is server]
         super().__init__(server, *arguments)
         self._is_refused = False
+        self.stops = ClientStops()
         if len(others) >= MAX_CONNECTIONS:
             idle = (channel for channel in others if not channel.delay)
             min(idle, key=lambda channel: channel.last_used, default=self).close()

@@ -35,6 +35,7 @@ def start(daemon: Daemon, *, keeps_names: bool) -> str:
         note = daemon.apply_files(keeps_names=keeps_names)
     except SwarmError as error:
         note = f"the files were not applied, so the stored programs and variables are used: {error}"
+    daemon.unfinished_stops.clear()
     to_stop, to_start = defaultdict(list), defaultdict(list)
     for process in daemon.programs():
         name, slot = _key(process)
@@ -59,7 +60,10 @@ def _list_choices(daemon: Daemon) -> Iterator[tuple[tuple[str, int], bool]]:
         if not _has_autostart(process):
             if process.is_wanted:
                 yield _key(process), True
-        elif stopping.is_off(process.service.spec) or tasks.is_stopped_replica(process.view.task):
+        elif stopping.is_off(process.service.spec) or (
+            tasks.is_stopped_replica(task := process.view.task)
+            and task.id not in daemon.unfinished_stops
+        ):
             yield _key(process), False
 
 

@@ -131,6 +131,37 @@ def test_boot_applies_the_files_and_keeps_choices_by_name(site):
     wait(lambda: "typo.conf:1" in site.shell.run("status"), "the warning")
 
 
+def test_boot_starts_the_programs_of_an_unfinished_restart(site):
+    script = site.directory / "run.sh"
+    script.write_text("#!/bin/sh\nexec sleep 1000\n")
+    script.chmod(0o755)
+    site.programs(web=SLEEP, worker=SLOW, script=f"command={script}", paused=SLEEP)
+    site.deploy()
+    script.chmod(0o644)
+    assert "not executable" in site.ctl("restart script")[1]
+    script.chmod(0o755)
+    site.ctl("stop paused")
+    with site.popen("restart web worker") as client:
+        wait((site.directory / "stopping").exists, "the stop")
+        client.kill()
+    (site.directory / "go").touch()
+    site.wait(worker="STOPPED")
+    record = StateDir(site.node.state_dir).stack_units / "supervisor.stops-v1"
+    wait(lambda: record.exists() and len(record.read_text().split()) == 3, "the record")
+    boot(site)
+    site.wait(web="RUNNING", worker="RUNNING", script="RUNNING", paused="STOPPED")
+    wait(lambda: not record.exists(), "the record's removal")
+
+
+def test_exit_with_0_during_startsecs_is_a_problem(site):
+    site.programs(web=SLEEP)
+    site.deploy()
+    site.programs(early="command=true")
+    site.ctl("update")
+    site.wait(early="FATAL")
+    assert "startsecs" in site.shell.run("status --check", 4)
+
+
 def test_replacing_the_endpoint_stops_no_program(site):
     site.programs(web=SLEEP)
     site.deploy()
