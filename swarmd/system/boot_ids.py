@@ -9,6 +9,16 @@ def kernel_boot_id() -> str:
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
 
+def boot_time() -> float:
+    """Return when the init process started, which in a container is later than the kernel."""
+    import psutil  # noqa: PLC0415 - deferred for startup time
+
+    try:
+        return float(psutil.Process(1).create_time())
+    except psutil.Error:  # /proc may hide other users' processes
+        return float(psutil.boot_time())
+
+
 def process_identity(pid: int) -> str:
     """Return a value that no other process with this PID has, in any boot, or "" if unknown."""
     try:

@@ -8,14 +8,12 @@ and only has a timestamp.
 from dataclasses import dataclass
 from typing import Final, Self
 
-import psutil
-
 from swarmd import api
 from swarmd.api import tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
-from swarmd.system.boot_ids import kernel_boot_id, process_identity
+from swarmd.system.boot_ids import boot_time, kernel_boot_id, process_identity
 
 _PREFIX: Final = "boot "
 
@@ -31,7 +29,7 @@ class Boot:
     def current(cls) -> Self:
         """Identify this boot. A container has its host's boot ID, but its own init process."""
         # /proc may hide other users' processes.
-        return cls(process_identity(1) or kernel_boot_id(), psutil.boot_time())
+        return cls(process_identity(1) or kernel_boot_id(), boot_time())
 
     def stamp(self, status: api.TaskStatus) -> api.TaskStatus:
         """Return a copy of the status that names this boot."""

@@ -18,6 +18,7 @@ import psutil
 from docker import APIClient
 from docker.errors import NotFound
 
+from swarmd.system.boot_ids import boot_time
 from workers.agent.executors.docker import timestamps
 from workers.agent.executors.docker.timestamps import Timestamp
 
@@ -35,7 +36,7 @@ def start_time(client: APIClient, address: str, info: Mapping[str, Any]) -> Time
     if started is None or not info.get("LiveRestoreEnabled"):
         return started
     # The network is also recreated if no container was running, so require a reboot too.
-    booted = (int(psutil.boot_time()), 0) if address.startswith(_UNIX) else None
+    booted = (int(boot_time()), 0) if address.startswith(_UNIX) else None
     return min(started, booted) if booted else None
 
 
