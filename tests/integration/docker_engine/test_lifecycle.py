@@ -189,6 +189,14 @@ async def test_missing_container_raises_gone_error(engine: DockerEngine) -> None
         await controller.wait()
 
 
+async def test_container_that_was_pruned_before_its_start_runs(engine: DockerEngine) -> None:
+    controller = await engine.prepare_task("echo", "hello")
+    with engine.daemon.client() as client:
+        await asyncio.to_thread(client.remove_container, controller._name)
+    await controller.start()
+    await controller.wait()
+
+
 async def test_manual_removal_interrupts_wait(engine: DockerEngine) -> None:
     controller = await engine.start_task("sleep", "60")
     waiting = asyncio.create_task(controller.wait())

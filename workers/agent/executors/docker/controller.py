@@ -110,6 +110,7 @@ class DockerController:
         self._container_id = task.status.container.container_id
         self._pid = task.status.container.pid
         self._progress = outages.progress_of(task.status)
+        self._is_prepared = task.status.state == api.TaskState.READY
         self._reported_outage: float | None = None
         self._seen = Watched(ContainerState("", "unknown", 0, 0))
 
@@ -303,8 +304,11 @@ class DockerController:
         if self._dependencies.networks:
             await self._context.networks.connect(self._name, self._dependencies.networks)
         await self._dns.prepare(spec)
+        self._is_prepared = True
 
     async def _start_once(self) -> None:
+        if self._is_prepared and self._progress is Progress.UNSTARTED and not await self._exists():
+            await self._prepare()  # `docker system prune` deletes a container that waits to start.
         current = await self._state()
         if current.is_created or await self._is_marked(RunMarker.DISCARDED, current):
             await self._start()
