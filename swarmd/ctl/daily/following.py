@@ -145,7 +145,9 @@ class Operation:
         advice = f"see `{self._status}`"
         if deployment.members[0].change == "CREATE":
             remove = words.command(f"rm {self._subject}")
-            advice = f"swarmd keeps trying until you correct this command or run `{remove}`"
+            advice = f"correct this command or run `{remove}`"
+            if self._read(deployment.members[0].name).state.state != "failed":
+                advice = f"swarmd keeps trying until you {advice}"
         elif deployment.state == "ROLLED_BACK":
             advice = f"rolled back to revision {deployment.restored}"
         elif deployment.restored:

@@ -323,3 +323,17 @@ def test_all_names_every_program(node, shell, tmp_path):
     shell.run("stop all")
     assert states() == {"all": "stopped"}
     shell.run("rm all shop job")
+
+
+def test_failed_start_promises_retries_only_if_there_are_any(shell):
+    output = " ".join(shell.run("start app --restart-condition none -- false", 1).split())
+    assert "Failed to start app: correct this command or run `swarmd rm app`" in output
+
+
+def test_withdrawal_is_not_listed_as_an_exit(shell, tmp_path):
+    (tmp_path / "ok").touch()
+    health = f"--health-cmd 'test -e {tmp_path}/ok' --health-interval 100ms"
+    shell.run(f"start app {health} --health-action withdraw -- sleep 1d")
+    (tmp_path / "ok").unlink()
+    wait(lambda: "  unhealthy" in shell.run("explain app"), "the event")
+    assert "Exits" not in shell.run("status app", None)

@@ -28,8 +28,9 @@ class Row(NamedTuple):
 
     @property
     def is_exit(self) -> bool:
-        """Whether the event is a failure or an exit, other than the success of a job."""
-        return self.category is Category.FAILURE or self.event.entry.what == "exited"
+        """Whether the event ended a run, other than by the success of a job."""
+        what = self.event.entry.what
+        return what == "exited" or (self.category is Category.FAILURE and what != "unhealthy")
 
 
 def read(
