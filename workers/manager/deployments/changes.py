@@ -7,10 +7,13 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks, times
+from swarmd.api.jobs import runs
+from swarmd.api.jobs.schedules import Overlap
 from swarmd.api.lifecycle import dependencies, manual_changes, stopping, switching
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory
 from swarmd.api.releases import canaries
+from swarmd.api.settings import options
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc.errors import from_status
 from swarmd.store import ReadTx, WriteTx, by
@@ -58,7 +61,7 @@ def apply_pending(
     A transaction that `is_late` raises FailedPreconditionError instead of changing a migration
     that has started since the first one.
     """
-    pending = [member for member in deployment.members if member.pending]
+    pending = [item for item in deployment.members if item.pending and not awaits_run(tx, item)]
     note, size = new_note(deployment, RevisionNote.UPDATE, now), 0
     with recording.batch(tx):
         for member in pending[:_MAX_BATCH_SERVICES]:
@@ -73,6 +76,16 @@ def apply_pending(
                 if is_late and member.change and service and is_running_migration(tx, service):
                     raise FailedPreconditionError("it is running: try again when it has finished")
                 _apply(tx, member, spec, note, rng)
+
+
+def awaits_run(tx: ReadTx, member: Member) -> bool:
+    """Return whether the restart of a scheduled job waits, so as not to end its active run."""
+    if not (member.pending and member.change == Deployment.RESTART_SERVICE):
+        return False
+    service = tx.services.get(member.service_id)
+    if service is None or not (runs.has_schedule(service) and runs.is_running(service)):
+        return False
+    return options.of_service(service.spec).schedule_overlap != Overlap.REPLACE
 
 
 def _apply(
@@ -110,6 +123,7 @@ def _restart(
         all_at_once=member.all_at_once,
     )
     service = service_writes.update(tx, request, note)
+    member.run = services.job_iteration(service) if runs.has_schedule(service) else 0
     for task in tx.tasks.find(by.service(service.id)) if member.is_named else ():
         if tasks.is_stopped_replica(task):
             manual_starts.start(tx, task, times.seconds(note.time), rng)

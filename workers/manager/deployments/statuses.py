@@ -11,6 +11,7 @@ from swarmd.api import defaults, nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers, dependencies, moves, stopping, task_restarts
+from swarmd.api.program_names import name_of
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import canaries, reports, verdicts
 from swarmd.api.releases.payload_versions import superseded_warnings
@@ -22,7 +23,7 @@ from swarmd.api.replicas.state import WORKING, State
 from swarmd.api.replicas.summary import Summary
 from swarmd.store import ReadTx, by
 from workers.manager import slots
-from workers.manager.deployments import replicas, stopped_stacks
+from workers.manager.deployments import changes, replicas, stopped_stacks
 from workers.manager.orchestrators import manual_starts, start_order
 from workers.manager.placement import dirty, fit, outages
 from workers.manager.states.facts import facts_of
@@ -95,7 +96,7 @@ def get_status(
     if deployment.action == Deployment.REMOVAL and not member.pending:
         return _evaluate_removal(tx, member, is_detached=deployment.detached)
     if service is None or member.pending or member.change == Deployment.REMOVE:
-        return None
+        return _evaluate_queued(service) if service and changes.awaits_run(tx, member) else None
     if deployment.action in (Deployment.START, Deployment.RESTART) and not member.change:
         return None
     is_started = deployment.action == Deployment.DEPLOY and not stopping.is_stopped(service.spec)
@@ -360,8 +361,21 @@ def _evaluate_restart(
     return dataclasses.replace(status, progress=progress, headline="failed to restart")
 
 
+def _evaluate_queued(service: api.Service) -> Status:
+    reason = f"its previous run is still active; `swarmd stop {name_of(service)}` ends it"
+    return Status(service, Progress(Verdict.WAITING, 0, 1, reasons=(reason,), goal="complete"))
+
+
 def _evaluate_run(tx: ReadTx, service: api.Service, awaited: int) -> Progress:
     if awaited and awaited != services.job_iteration(service):
+        own = tx.tasks.find(by.service(service.id))
+        done = [
+            task.status.state == api.TaskState.COMPLETE
+            for task in own
+            if task.job_iteration.index == awaited
+        ]
+        if done and all(done) and len(done) >= service.spec.replicated_job.total_completions:
+            return Progress(Verdict.CONVERGED, 1, 1, is_final=True)  # a queued run has followed
         reason = f"run {awaited} was replaced by a newer run"
         return Progress(Verdict.FAILED, 0, 1, reasons=(reason,), is_final=True)
     if runs.is_running(service):

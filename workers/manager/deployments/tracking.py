@@ -160,7 +160,8 @@ class Tracker:
         self._monotonic, self.monitor_ends_at = monotonic, math.inf
         if failure := find_interference(tx, deployment):
             return failure
-        pending = [member for member in deployments.current_members(deployment) if member.pending]
+        members = deployments.current_members(deployment)
+        pending = [item for item in members if item.pending and not changes.awaits_run(tx, item)]
         if pending and (decision := self._decide_pending(tx, deployment, pending)):
             return decision
         statuses, failed, waiting = self._classify(tx, deployment, now)

@@ -134,6 +134,11 @@ def _of_decision(new: api.Task, old: api.Task, tx: ReadTx) -> Iterator[_Happenin
             yield Category.FAILURE, "lost", reason
 
 
+def _of_forced_run(old: api.Service) -> Iterator[_Happening]:
+    if runs.has_schedule(old) and runs.is_running(old):
+        yield Category.FAILURE, "replaced", "it had not ended when another run was requested"
+
+
 def _of_service(new: api.Service, old: api.Service, tx: ReadTx) -> Iterator[_Happening]:
     before, after = old.spec.replicated.replicas, new.spec.replicated.replicas
     if stopping.is_stopped(new.spec) != stopping.is_stopped(old.spec):
@@ -143,6 +148,7 @@ def _of_service(new: api.Service, old: api.Service, tx: ReadTx) -> Iterator[_Hap
     elif new.spec.task.force_update > old.spec.task.force_update:
         if not services.is_job(new) and revisions.is_same(new.spec, old.spec):
             yield Category.CHANGE, "restarted", ""
+        yield from _of_forced_run(old)
     elif services.update_paused(new) and not (services.update_paused(old) or services.is_job(new)):
         yield Category.CHANGE, "paused", "the update replaces no more replicas"
     elif services.job_iteration(new) > services.job_iteration(old):

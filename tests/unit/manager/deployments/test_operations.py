@@ -14,7 +14,7 @@ from swarmd.api.protos.deployments_pb2 import (
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import by
 from tests.unit.manager.control_plane import State
-from tests.unit.manager.deployments.stacks import member, release
+from tests.unit.manager.deployments.stacks import member, migration, release
 from tests.unit.manager.history.releases import client
 
 STOP, START, RESTART = Deployment.STOP, Deployment.START, Deployment.RESTART
@@ -167,3 +167,29 @@ async def test_stopped_replica_outlasts_a_failed_deployment_of_another_service(p
     await plane.run(member("db", 2, replicas=1), member("web", 2))
     await plane.run(member("db", 2, replicas=1), member("web", 3))
     assert running(plane, "db") == {}
+
+
+@pytest.mark.parametrize(
+    ("overlap", "waits"), [("skip", True), ("queue", True), ("replace", False)]
+)
+async def test_restart_of_a_scheduled_job_follows_its_overlap_policy(plane, overlap, waits):
+    job = migration(1)
+    job.annotations.name = "report"
+    job.annotations.labels.update({labels.CRON: "@every 100h", labels.CRON_OVERLAP: overlap})
+    await plane.run(job)
+    plane.slow.add(("report", 1))
+    target = {"service_ids": [plane.service("report").id]}
+    first = await begin(plane, RESTART, **target)
+    await plane.wait(10)
+    (task,) = plane.running(plane.service("report"))
+    second = await begin(plane, RESTART, **target)
+    await plane.wait(10)
+    assert waits == (task.id in running(plane, "report").values())
+    if waits:
+        await plane.report(task, State.COMPLETE)
+        await plane.wait(10)
+    assert plane.get(second).state == Deployment.RUNNING
+    (task,) = plane.running(plane.service("report"))
+    await plane.report(task, State.COMPLETE)
+    assert (await plane.finish(second)).state == Deployment.SUCCEEDED
+    assert plane.get(first).state == (Deployment.SUCCEEDED if waits else Deployment.FAILED)
