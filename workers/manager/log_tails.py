@@ -17,21 +17,22 @@ SubscribeLogs = Callable[
     [api.SubscribeLogsRequest, Any], AsyncGenerator[api.SubscribeLogsMessage, None]
 ]
 _LINES: Final = 15  # Node.js prints its error above ten stack frames
+CAUSE_LINES: Final = 50  # and can add the error's properties, or a native stack trace
 _MAX_HEAD_LINES: Final = 1000  # the two streams arrive in no particular order
 _MAX_LINE_CHARS: Final = 500
-_ERROR: Final = re.compile(r"[\w.$]*(Error|Exception)\b|panic: ")
-_TRAILER: Final = re.compile(r"\s|Node\.js v|\[.*\] \[(INFO|ERROR)\] ")
+_ERROR: Final = re.compile(r"(npm error .*|[\w.$]*)(Error|Exception)\b|panic: |FATAL ERROR: ")
+_TRAILER: Final = re.compile(r"\s|Node\.js v|\d+: 0x|Aborted|npm error |\[.*\] \[(INFO|ERROR)\] ")
 
 
 async def read_tail(
-    subscribe: SubscribeLogs, task_ids: Iterable[str], seconds: float
+    subscribe: SubscribeLogs, task_ids: Iterable[str], seconds: float, count: int = _LINES
 ) -> list[OutputLine]:
     """Return the last lines that are not blank, or those that arrived before an error."""
     request = api.SubscribeLogsRequest(
         selector=api.LogSelector(task_ids=task_ids),
-        options=api.LogSubscriptionOptions(tail=-_LINES - 1),
+        options=api.LogSubscriptionOptions(tail=-count - 1),
     )
-    return (await _read(subscribe, request, seconds, math.inf))[-_LINES:]
+    return (await _read(subscribe, request, seconds, math.inf))[-count:]
 
 
 async def read_head(subscribe: SubscribeLogs, task_id: str, seconds: float) -> list[OutputLine]:

@@ -330,6 +330,17 @@ def test_failed_start_promises_retries_only_if_there_are_any(shell):
     assert "Failed to start app: correct this command or run `swarmd rm app`" in output
 
 
+def test_cause_is_found_above_a_long_stack_trace(shell):
+    shell.run("start app -- sh -c 'echo Error: in use; seq -f \" at %g\" 25; exit 1'", 1)
+    assert "Error: in use" in shell.run("status", None)
+
+
+def test_rollback_of_a_failed_change_is_not_called_manual(node, shell):
+    shell.run("start app -- sleep 1d")
+    shell.run("start app -- false", 1)
+    assert "manually" not in node.ctl("service", "inspect", "app").stdout + shell.run("explain app")
+
+
 def test_withdrawal_is_not_listed_as_an_exit(shell, tmp_path):
     (tmp_path / "ok").touch()
     health = f"--health-cmd 'test -e {tmp_path}/ok' --health-interval 100ms"

@@ -62,6 +62,12 @@ async def test_successful_runs_share_a_row_and_evict_no_failure(plane, monkeypat
         ("OSError: handled\nno database", "no database"),
         ("Traceback:\n  File x\nKeyError: 'a'", "KeyError: 'a'"),
         ("TypeError: x\n    at f (a.js:1)\nNode.js v20.1.0", "TypeError: x"),
+        ("FATAL ERROR: out of memory\n 9: 0x1 f\n10: 0x2 g", "FATAL ERROR: out of memory"),
+        ("FATAL ERROR: out of memory\n 9: 0x1 f\nAborted", "FATAL ERROR: out of memory"),
+        (
+            "npm error enoent No file: Error: ENOENT\nnpm error A complete log is in x",
+            "npm error enoent No file: Error: ENOENT",
+        ),
         ("ImportError: a\n[2027] [7] [ERROR] Reason: Worker failed to boot.", "ImportError: a"),
     ],
 )

@@ -403,5 +403,7 @@ def _roll_back(service: api.Service) -> None:
 def _start_rollback(service: api.Service, note: RevisionNote) -> None:
     service.update_status.Clear()
     service.update_status.state = _State.ROLLBACK_STARTED
-    service.update_status.message = "manually requested rollback"
+    is_automatic = note.cause == RevisionNote.AUTOMATIC_ROLLBACK
+    kind = "automatic" if is_automatic else "manually requested"
+    service.update_status.message = f"{kind} rollback"
     service.update_status.started_at.CopyFrom(note.time)

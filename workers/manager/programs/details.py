@@ -82,7 +82,9 @@ class NodeReader:
     async def _cause(self, task_id: str) -> str:
         if task_id in self._causes:
             return self._causes[task_id]
-        lines = await log_tails.read_tail(self._subscribe, [task_id], _NODE_SECONDS)
+        lines = await log_tails.read_tail(
+            self._subscribe, [task_id], _NODE_SECONDS, log_tails.CAUSE_LINES
+        )
         if len(self._causes) >= _MAX_CAUSES:
             self._causes.clear()
         if cause := log_tails.likely_cause(lines):
