@@ -87,6 +87,7 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
             in_stack = {f"{name}_{other}": condition for other, condition in conditions.items()}
             merged = {**in_stack, **options.of_service(spec).depends_on}
             spec.annotations.labels[labels.DEPENDS_ON] = dependencies.to_label(merged)
+    _run_awaited_once(services)
     secrets = payload_specs("secret", name, project, context)
     for key in graph.order:
         _check_secret_variables(services[f"{name}_{key}"], secrets, ("services", key))
@@ -117,6 +118,14 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
             ),
         ),
     )
+
+
+def _run_awaited_once(services: dict[str, api.ServiceSpec]) -> None:
+    """Give Compose's default, `restart: "no"`, to the services that have to complete."""
+    for name in dependencies.awaited(api.Service(spec=spec) for spec in services.values()):
+        spec = services.get(name)
+        if spec and spec.HasField("replicated") and not spec.task.HasField("restart"):
+            spec.task.restart.condition = api.RestartPolicy.NONE
 
 
 def _check_secret_variables(

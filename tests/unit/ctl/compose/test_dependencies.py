@@ -2,6 +2,8 @@
 
 import pytest
 
+from swarmd import api
+from swarmd.api import defaults
 from tests.support.compose import stack, stack_error
 
 
@@ -70,3 +72,14 @@ def test_undefined_dependency_is_ignored(dependency: str, warning_count: int):
     result = stack(compose_file(web=dependency))
     assert warning_count == len(result.notices)
     assert "swarmd.depends-on" not in result.services["st_web"].annotations.labels
+
+
+@pytest.mark.parametrize(
+    ("keys", "condition"),
+    [("", "NONE"), ("restart: always", "ANY"), ("deploy: {mode: replicated-job}", "ANY")],
+)
+def test_service_that_has_to_complete_runs_once_as_in_compose(keys, condition):
+    text = compose_file(web="{db: {condition: service_completed_successfully}}")
+    services = stack(text, f"services: {{db: {{{keys}}}}}").services
+    conditions = [defaults.restart_condition(spec.task) for spec in services.values()]
+    assert conditions == [getattr(api.RestartPolicy, condition), api.RestartPolicy.ANY]
