@@ -4,6 +4,7 @@ Objects are identified by their full name and the stack label, and unchanged obj
 Nothing here affects a service, so an interrupted preparation does no harm.
 """
 
+import asyncio
 import contextlib
 import hashlib
 from collections.abc import Iterator, Mapping, Sequence
@@ -32,6 +33,7 @@ from swarmd.ctl.client.resolve import display_name, list_all, list_named, list_s
 from swarmd.ctl.compose.objects import IMAGE_LABEL, LOCAL_NETWORKS
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.table import printable
+from swarmd.ctl.stacks import local_images
 from swarmd.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -270,7 +272,9 @@ async def resolve_specs(
     current_specs = {name: service.spec for name, service in existing.items()}
     changes = [(spec, current_specs.get(name)) for name, spec in desired.items()]
     await pin_artifacts(control, changes, upload=upload)
-    changed = set[str]()
+    changed, rebuilt = set[str](), set[str]()
+    if settings.resolve_image != "changed":
+        rebuilt = await asyncio.to_thread(local_images.find_rebuilt, existing.values())
     for name, spec in desired.items():
         stored = current_specs.get(name, api.ServiceSpec())
         keep_stored_form(spec, stored)
@@ -279,7 +283,8 @@ async def resolve_specs(
             spec.CopyFrom(grants.with_defaults(spec, stored, settings.grants))
         if (current := existing.get(name)) is None:
             continue
-        if stack.restarted_with[name] & changed:
+        has_new_image = name in rebuilt and spec.task.container.image == stored.task.container.image
+        if has_new_image or stack.restarted_with[name] & changed:
             spec.task.force_update += 1
         if current.spec != manual_changes.keep(spec, current):
             changed.add(name)

@@ -5,6 +5,7 @@ import signal
 import subprocess
 from collections.abc import Iterator
 
+import psutil
 import pytest
 from docker import APIClient
 
@@ -13,6 +14,7 @@ from swarmd.state.state_dir import StateDir
 from tests.support import builders
 from tests.support.cluster import RealNode, wait
 from tests.support.docker_engine import IMAGE, Dockerd, config_file, remove_task_files, secret_file
+from tests.support.shell import Shell
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -201,3 +203,25 @@ def test_copied_state_directory_leaves_the_containers_alone(dockerd: Dockerd) ->
         assert [item["State"] for item in containers(dockerd, service)] == ["running"]
         assert "would take over its task of kept" in copy.run_until_exit()[1]
         assert original.swarmd("leave", "--force").returncode == 0
+
+
+def test_deployment_notices_a_local_image_that_was_built_again(node, dockerd, tmp_path):
+    def build(version):
+        with dockerd.client() as client:
+            base = client.create_container(IMAGE, "true")
+            client.commit(base, "127.0.0.1:1/app", "latest", changes=f"ENV V={version}")
+            client.remove_container(base)
+
+    def deploy():
+        output = Shell(node, tmp_path).run("deploy --name built", DOCKER_HOST=dockerd.address)
+        (pid,) = node.settled().values()
+        return "Nothing changed" in output, psutil.Process(pid).environ()["V"]
+
+    (tmp_path / "compose.yml").write_text(
+        "services: {app: {image: '127.0.0.1:1/app', command: sleep 1000, network_mode: host,"
+        " stop_signal: SIGKILL, deploy: {update_config: {monitor: 100ms}}}}"
+    )
+    build(1)
+    assert [(False, "1"), (True, "1")] == [deploy(), deploy()]
+    build(2)
+    assert [(False, "2"), (True, "2")] == [deploy(), deploy()]
