@@ -9,7 +9,14 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from tests.support import builders
-from tests.support.docker_engine import DockerEngine, container_task, read_output
+from tests.support.docker_engine import (
+    DockerEngine,
+    container_task,
+    make_dependencies,
+    read_output,
+    remove_task_files,
+    secret_file,
+)
 from tests.support.health_checks import next_verdict, wait_unhealthy
 from workers.agent.executors.docker.controller import DockerController
 from workers.agent.executors.errors import (
@@ -195,6 +202,16 @@ async def test_container_that_was_pruned_before_its_start_runs(engine: DockerEng
         await asyncio.to_thread(client.remove_container, controller._name)
     await controller.start()
     await controller.wait()
+
+
+async def test_prepared_container_gets_its_files_again_after_a_boot(engine: DockerEngine) -> None:
+    secret = builders.secret(data=b"hush")
+    fields = {"secrets": [secret_file(secret, "key")], "dependencies": make_dependencies([secret])}
+    controller = await engine.prepare_task("cat", "/run/secrets/key", **fields)
+    remove_task_files(engine.state_dir)
+    await controller.start()
+    await controller.wait()
+    assert "hush" in await read_output(controller)
 
 
 async def test_manual_removal_interrupts_wait(engine: DockerEngine) -> None:

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Final
 
 from docker import APIClient
@@ -307,14 +308,32 @@ class DockerController:
         self._is_prepared = True
 
     async def _start_once(self) -> None:
-        if self._is_prepared and self._progress is Progress.UNSTARTED and not await self._exists():
-            await self._prepare()  # `docker system prune` deletes a container that waits to start.
+        if await self._discard_if_incomplete():
+            await self._prepare()
         current = await self._state()
         if current.is_created or await self._is_marked(RunMarker.DISCARDED, current):
             await self._start()
             await self._follow_runs(lambda _: True)
         else:
             raise AlreadyStartedError(f"task {self._task.id} was already started")
+
+    async def _discard_if_incomplete(self) -> bool:
+        """Return whether a container that waited for its start has to be created again.
+
+        `docker system prune` deletes such a container, and a boot deletes its secrets and configs.
+        """
+        try:
+            inspected = await self._engine.inspect(self._name)
+        except GoneError:
+            return self._is_prepared and self._progress is Progress.UNSTARTED
+        sources = (mount.get("Source", "") for mount in inspected["HostConfig"].get("Mounts") or ())
+        own = [Path(source) for source in sources if f"/{self._task.id}/" in source]
+        if not state.read(inspected).is_created or await asyncio.to_thread(
+            all, map(Path.exists, own)
+        ):
+            return False
+        await self._remove_container()
+        return True
 
     async def _supervise(self) -> None:
         self._progress = Progress.STARTED
