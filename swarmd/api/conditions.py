@@ -85,6 +85,14 @@ class TaskCondition(_Condition):
     NO_NETWORK_SUPPORT = "err", "network support is unavailable: {}"
     MISSING_PREREQUISITE = "err", "{}: {}", f"({'|'.join(_PREREQUISITES)}): (.*)"
     """The node lacks a file, user or group of a host process."""
+    MISSING_BIND_SOURCE = (
+        "err",
+        "{}bind source path does not exist{}",
+        "(.*)bind source path does not exist(.*)",
+    )
+    """Docker Engine's error for a path that the node lacks."""
+    MISSING_IMAGE = "err", "image: {}"
+    """The node neither has a container's image nor can pull it."""
     DISK_FULL = (
         "err",
         "{}no space left on {}",

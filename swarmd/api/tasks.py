@@ -172,12 +172,15 @@ def is_host_process(task: api.Task) -> bool:
 
 
 def lacks_prerequisite(task: api.Task) -> bool:
-    """Return whether the node lacks disk space, or a host process's file, user or group."""
-    status = task.status
-    return status.state == _REJECTED and (
-        TaskCondition.DISK_FULL.holds(status)
-        or (TaskCondition.MISSING_PREREQUISITE.holds(status) and is_host_process(task))
+    """Return whether the node lacks disk space, or the task's file, user, group or image."""
+    if task.status.state != _REJECTED:
+        return False
+    missing = (
+        (TaskCondition.MISSING_PREREQUISITE,)
+        if is_host_process(task)
+        else (TaskCondition.MISSING_BIND_SOURCE, TaskCondition.MISSING_IMAGE)
     )
+    return any(item.holds(task.status) for item in (TaskCondition.DISK_FULL, *missing))
 
 
 def was_skipped(task: api.Task) -> bool:

@@ -22,6 +22,8 @@ ERRORS = {
     "port conflict: nginx listens on published port 80/tcp": TaskCondition.PORT_CONFLICT,
     "task: stopped through supervisord": TaskCondition.STOPPED_EXTERNALLY,
     "dir: /srv does not exist": TaskCondition.MISSING_PREREQUISITE,
+    "invalid mount: bind source path does not exist: /a": TaskCondition.MISSING_BIND_SOURCE,
+    "image: app:1: connection refused": TaskCondition.MISSING_IMAGE,
     "user: no such user": TaskCondition.MISSING_PREREQUISITE,
     "groups: no such group": TaskCondition.MISSING_PREREQUISITE,
     "env-file: /etc/web does not exist": TaskCondition.MISSING_PREREQUISITE,

@@ -86,7 +86,7 @@ def create(
     inherit(versions.Situation(tx, service, task, Purpose.FILL, predecessor(tx, service, history)))
     # Read them again, because the scheduler may have assigned one since the caller saw it.
     waits = any(start_order.holds_slot(tx, tx.tasks.get(old.id)) for old in after)
-    waits = waits or bool(start_order.removed_namesakes(tx, service, task))
+    waits = waits or bool(start_order.removed_predecessors(tx, service, task))
     if waits or breakers.suspends(tx.breakers.get(service.id), service):
         task.desired_state = api.TaskState.READY
     return put(tx, task, service)

@@ -14,7 +14,7 @@ from swarmd.store import ReadTx, by
 from swarmd.store.tables import task_name
 from workers.manager.history import migrations, service_history
 from workers.manager.orchestrators import last_runs
-from workers.manager.placement import causes, dirty, exclusive, unfinished_updates
+from workers.manager.placement import affinity, causes, dirty, exclusive, unfinished_updates
 
 
 def unmet_dependencies(tx: ReadTx, service: api.Service) -> dict[str, Condition]:
@@ -263,7 +263,20 @@ def holds_slot(tx: ReadTx, task: api.Task | None) -> bool:
     return task is not None and (may_be_running(tx, task) or exclusive.may_be_running(tx, task))
 
 
-def removed_namesakes(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Task]:
+def removed_predecessors(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Task]:
+    """Return the tasks of removed services that still run with this one's name or volumes."""
+    names = affinity.volume_names(task)
+    return _removed_namesakes(tx, service, task) + [
+        other
+        for node_id in sorted({pin.node_id for pin in affinity.volume_pins(tx, task)})
+        for other in tx.tasks.find(by.node(node_id))
+        if tx.services.get(other.service_id) is None
+        and holds_slot(tx, other)
+        and names & affinity.volume_names(other)
+    ]
+
+
+def _removed_namesakes(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Task]:
     """Return the tasks that still run in this slot of a removed service with the same name."""
     if not tx.tasks.has(by.desired_state(api.TaskState.REMOVE)):
         return []  # the common case, which must be cheap

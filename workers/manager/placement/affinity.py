@@ -82,6 +82,39 @@ def recall(tx: ReadTx, task: api.Task) -> None:
             is_safe = not options.of_task(task).pin or (node and local_data.may_return(task, node))
             if is_safe and names.intersection(pin.local_data):
                 TaskLabel.PREVIOUS_NODE.write(task, pin.node_id)
+        if not TaskLabel.PREVIOUS_NODE.is_set(task) and (node_id := _volume_node(tx, task)):
+            TaskLabel.PREVIOUS_NODE.write(task, node_id)
+
+
+def _volume_node(tx: ReadTx, task: api.Task) -> str:
+    """Return the one node on which other services have the task's volumes, if it can go there.
+
+    Of a removed service, only the same replica counts, because each may have had its own data.
+    """
+    node_ids = {
+        pin.node_id
+        for pin in volume_pins(tx, task)
+        if tx.services.get(pin.service_id) is not None or slot_of(pin) == task.slot
+    }
+    node = tx.nodes.get(node_ids.pop()) if len(node_ids) == 1 else None
+    return node.id if node is not None and local_data.may_return(task, node) else ""
+
+
+def volume_pins(tx: ReadTx, task: api.Task) -> list[Pin]:
+    """Return the Pins of the other services that have, or had, one of the task's named volumes."""
+    names = volume_names(task)
+    pins = tx.pins.find() if names else ()
+    return [
+        pin
+        for pin in pins
+        if pin.service_id != task.service_id and not names.isdisjoint(pin.local_data)
+    ]
+
+
+def volume_names(task: api.Task) -> set[str]:
+    mounts = task.spec.container.mounts
+    named = {mount.source for mount in mounts if mount.type == api.Mount.VOLUME}
+    return named and named.intersection(traits.local_data(task))
 
 
 def former_pins(tx: ReadTx, task: api.Task) -> list[Pin]:
@@ -245,10 +278,11 @@ def can_skip_node(tx: ReadTx, task: api.Task) -> bool:
     absent = _absent_node(tx, task)
     is_planned = nodes.is_paused(absent) or nodes.is_in_maintenance(absent)
     may_return = absent is not None and is_planned and absent.id != task.node_id
-    may_return = may_return and not TaskCondition.DISK_FULL.holds(task.status)
+    is_full = TaskCondition.DISK_FULL.holds(task.status)
+    may_return = may_return and not is_full
     if local_data.node_id(tx, task) and not may_return:
         return False
-    if not tasks.is_host_process(task) and traits.local_data(task):
+    if is_full and not tasks.is_host_process(task) and traits.local_data(task):
         return False  # its volumes would stay behind
     if task.node_id in affinity.skipped or len(affinity.skipped) >= MAX_SKIPPED_NODES:
         return False

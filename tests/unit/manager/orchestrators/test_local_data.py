@@ -317,3 +317,16 @@ async def test_only_the_latest_replicas_of_removed_services_are_remembered(clust
     for removed in reversed(created[:3]):
         await cluster.delete(cluster.get(removed))
     assert {"x.1", "y.1", "live.1"} == {pin.replica for pin in cluster.store.view().pins.find()}
+
+
+async def test_replicas_go_to_the_node_on_which_another_service_has_their_volume(cluster):
+    await deploy(cluster)
+    web = with_volume("front", replicas=2)
+    await cluster.deploy(web)
+    assert ["a", "a"] == cluster.locations(web)
+
+
+async def test_replicas_of_one_service_still_get_a_volume_on_each_node(cluster):
+    db = await deploy(cluster)
+    await cluster.change(db, lambda db: setattr(db.spec.replicated, "replicas", 2))
+    assert ["a", "b"] == cluster.locations(db)

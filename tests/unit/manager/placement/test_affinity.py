@@ -146,3 +146,21 @@ def test_changed_ports_replace_a_task_whose_placement_is_unchanged():
     assert is_dirty(web, old, node("a"))
     web.spec.endpoint.ports.add(target_port=80)
     assert (True, False) == (is_dirty(web, old, node("a")), is_dirty(web, without_endpoint, None))
+
+
+@pytest.mark.parametrize(
+    ("error", "has_volume", "expected"),
+    [
+        ("bind source path does not exist: /srv/a.conf", False, True),
+        ("bind source path does not exist: /srv/a.conf", True, True),
+        ("image: localhost/app:1: connection refused", False, True),
+        ("no space left on device", True, False),
+        ("invalid spec", False, False),
+    ],
+)
+async def test_container_skips_a_node_without_its_file_or_image(error, has_volume, expected):
+    web = builders.service(container_spec=builders.container(image="app"))
+    web.spec.task.container.mounts.extend([api.Mount(type="VOLUME", source="v")] * has_volume)
+    rejected = task(web)
+    rejected.status.err = error
+    assert expected == await can_skip(rejected, web, node("b", engines=["docker"]))

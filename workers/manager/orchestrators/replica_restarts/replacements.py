@@ -291,7 +291,7 @@ def stopping_tasks(tx: ReadTx, service: api.Service, task: api.Task) -> list[api
     Tasks that should still run are excluded, because a start-first update stops them later. A job
     waits for its earlier runs only if it is scheduled or exclusive.
     """
-    return start_order.removed_namesakes(tx, service, task) + [
+    return start_order.removed_predecessors(tx, service, task) + [
         other
         for other in slots.of(tx, service, task)
         if other.id != task.id
