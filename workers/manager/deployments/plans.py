@@ -209,8 +209,8 @@ class Plan:
         self._check_data(list(existing.values()))
         working = self._last_working(existing) if existing else None
         if any(supervisor_programs.identify(item.spec.annotations) for item in existing.values()):
-            # `supervisorctl update` changes programs one by one. If one fails, all later revisions
-            # count as failed, but this deployment must not undo the changes to the others.
+            # `supervisorctl update` changes programs one by one. If one has failed, this
+            # deployment must still not undo the changes to the others.
             self._take_checkpoint(stack_history.read(tx, request.subject).revisions[-1], existing)
         elif working is not None:
             self._take_checkpoint(working, existing)

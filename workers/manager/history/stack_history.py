@@ -11,7 +11,7 @@ from itertools import pairwise
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, times
+from swarmd.api import labels, supervisor_programs, times
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory, StackRevision
 from swarmd.api.releases import canaries, revisions
 from swarmd.store import ReadTx
@@ -116,10 +116,17 @@ def drop_oldest(history: StackHistory) -> bool:
 
 
 def mark_failed(history: StackHistory, failed: Revision) -> None:
-    """Mark the revisions that include a failed revision of a service, unless they have worked."""
+    """Mark the revisions that include a failed revision of a service, unless they have worked.
+
+    The programs of a supervisord.conf are released one by one, so a broken one does not fail the
+    revisions that only change others.
+    """
+    is_independent = supervisor_programs.identify(failed.spec.annotations) is not None
     member = StackRevision.Member(service_id=failed.service_id, revision=failed.number)
     name = failed.spec.annotations.name
     for revision in history.revisions:
+        if is_independent and name not in revision.changes:
+            continue
         if revision.outcome == StackRevision.UNKNOWN and revision.members.get(name) == member:
             revision.outcome = StackRevision.FAILED
 
