@@ -212,6 +212,37 @@ def test_rollback_undoes_every_group_of_the_last_update(site):
     assert [site.environment(name)["V"] for name in ("web", "mail")] == ["1", "1"]
 
 
+def test_rollback_is_not_misled_by_a_broken_program(site):
+    site.programs(web=SLEEP)
+    site.deploy()
+    site.programs(broken="command=false")
+    site.ctl("update")
+    site.wait(broken="FATAL")
+    for version in (1, 2):
+        site.programs(web=f"{SLEEP}environment=V={version}")
+        site.ctl("update")
+        site.wait(web="RUNNING")
+    site.shell.run("rollback supervisor", None)
+    site.wait(web="RUNNING")
+    assert site.environment("web").get("V") == "1"
+
+
+@pytest.mark.parametrize("command", ["restart supervisor", "restart all", "rollback supervisor"])
+def test_finished_scripts_do_not_run_again(site, command):
+    def script(code):
+        run = f"command=sh -c 'echo {code} >>DIR/runs; exit {code}'"
+        return f"{run}\nautorestart=false\nstartsecs=0\nautostart={not code}\n"
+
+    site.programs(web=SLEEP, done=script(0), failed=script(3))
+    site.deploy()
+    site.programs(done=f"{script(0)}priority=5")
+    site.deploy()
+    site.ctl("start failed")
+    site.wait(done="EXITED", failed="EXITED")
+    site.shell.run(command)
+    assert site.read("runs").split() == ["0", "3"]
+
+
 def test_failed_deployment_keeps_earlier_updates(site):
     site.programs(web=f"{SLEEP}environment=V=1", old=SLEEP)
     site.deploy()

@@ -219,7 +219,7 @@ def needs_retry(tx: ReadTx, service: api.Service, now: float) -> bool:
     """Return whether the service would fail again at once, unless its tasks are replaced."""
     if canaries.is_active(service) or stopping.is_stopped(service.spec):
         return False
-    if dependencies.is_restored(service):
+    if dependencies.is_restored(service) or manual_starts.is_manual_script(service):
         return False
     is_paused = services.update_paused(service) and unfinished_updates.is_unfinished(
         tx, service, now

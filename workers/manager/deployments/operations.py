@@ -18,6 +18,7 @@ from swarmd.store import ReadTx, by
 from workers.manager.control import service_writes
 from workers.manager.deployments import changes, replicas
 from workers.manager.history import stack_history
+from workers.manager.orchestrators import manual_starts
 
 _CHANGES: Final = {
     Deployment.STOP: Deployment.STOP_SERVICE,
@@ -106,17 +107,18 @@ def _plan_replacement(
 def _of_stack(tx: ReadTx, stack: str, deployment: Deployment) -> list[api.Service]:
     if not (stack and (members := stack_history.list_services(tx, stack))):
         raise NotFoundError("stack", stack)
-    return _of_group(members, stack, deployment)
+    return _of_group(tx, members, stack, deployment)
 
 
 def _of_all(tx: ReadTx, service_ids: Sequence[str], deployment: Deployment) -> list[api.Service]:
     if not service_ids:
         return []
     members = [service_writes.get_service(tx, key) for key in dict.fromkeys(service_ids)]
-    return _of_group(members, "the cluster", deployment, starts_programs=True)
+    return _of_group(tx, members, "the cluster", deployment, starts_programs=True)
 
 
 def _of_group(
+    tx: ReadTx,
     members: list[api.Service],
     subject: str,
     deployment: Deployment,
@@ -129,7 +131,11 @@ def _of_group(
     """
     if deployment.action != Deployment.RESTART:
         return members
-    programs = [item for item in members if not services.is_job(item)]
+    programs = [
+        item
+        for item in members
+        if not (services.is_job(item) or manual_starts.is_finished_script(tx, item))
+    ]
     running = [item for item in programs if not stopping.is_stopped(item.spec)]
     stopped = [item for item in members if stopping.is_stopped(item.spec)]
     if not (running or stopped):

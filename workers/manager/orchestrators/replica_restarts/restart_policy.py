@@ -95,7 +95,7 @@ def occupants(slot: Sequence[api.Task], service: api.Service) -> slots.Slot:
     These are the tasks that should run or, if there are none, an exited task that the policy does
     not restart. Counting that task prevents the orchestrator from refilling the slot, although an
     update still replaces it. A rollback refills such slots, because it must leave every slot on the
-    old spec.
+    old spec, unless that spec has already run to completion there.
     """
     desired = slots.desired(slot)
     kept = [
@@ -105,9 +105,12 @@ def occupants(slot: Sequence[api.Task], service: api.Service) -> slots.Slot:
     ]
     if not desired and (stopped := list(filter(tasks.is_stopped_replica, kept))):
         return stopped
-    if desired or not kept or services.rolling_back(service):
+    if desired or not kept:
         return desired
     last = slots.newest(kept)
+    has_finished = last.status.state == api.TaskState.COMPLETE and last.spec == service.spec.task
+    if services.rolling_back(service) and not has_finished:
+        return []
     return [] if should_restart(last, kept) else [last]
 
 
