@@ -19,6 +19,7 @@ priority=1
 [program:web]
 command=sh /srv/program 0.3
 """
+BACK = "swarmd rollback --to supervisord supervisor"
 PIDS = "pgrep -f '^sh /srv/program' || true"
 EVENTS = "cat /srv/events; : >/srv/events"
 APP_FILE = """
@@ -151,6 +152,31 @@ def test_programs_start_when_a_node_that_booted_drained_is_activated(cloud, serv
     assert server.run("systemctl is-active supervisor")[1] == "failed"
     server.check(f"swarmctl node activate box; {SETTLED}")
     server.wait("systemctl is-active supervisor", 60)
+
+
+def test_power_cut_during_the_move_back_leaves_the_programs_with_swarmd(cloud, server):
+    trap = "[ -e /srv/stopping ] && exit; touch /srv/stopping"  # ignores only the first stop
+    slow = f"""sh -c 'trap "{trap}" TERM; while :; do sleep 1; done'"""
+    file = server.tree / "etc/supervisor/conf.d/slow.conf"
+    file.write_text(f"[program:slow]\ncommand={slow}\nstopwaitsecs=600\n")
+    server.check(f"supervisorctl update; {SETTLED}; {BACK} >/dev/null 2>&1 &")
+    server.wait("test -e /srv/stopping", 60)
+    cloud.cut_power(server)
+    cloud.power_on(server)
+    server.wait(f"[ $({{ {PIDS}; }} | wc -l) = 2 ] && systemctl is-active supervisor", 100)
+    server.check(f"{SETTLED}; swarmd status --check")
+    server.check("rm /etc/supervisor/conf.d/slow.conf; supervisorctl update")
+
+
+def test_going_back_is_refused_while_a_converted_stack_runs(server):
+    server.check("""
+        swarmctl stack from-supervisor /etc/supervisor/supervisord.conf >/srv/shop.yml
+        swarmd rm supervisor; swarmd deploy --name shop /srv/shop.yml
+    """)
+    status, output = server.run(BACK)
+    assert (status, "swarmd rm shop" in " ".join(output.split())) == (1, True)
+    assert len(server.check(PIDS).split()) == 2
+    server.check(f"swarmd rm shop; {BACK}; {SETTLED}; {MOVE}")
 
 
 def test_unit_with_a_user_gains_no_rights(server):

@@ -1,7 +1,5 @@
 """The `rollback` and `rm` commands."""
 
-import asyncio
-
 import click
 
 from swarmd import api
@@ -59,7 +57,7 @@ async def rollback(
         try:
             match = _whole(names.resolve(name), "rolled back")
         except UnknownNameError:
-            if await asyncio.to_thread(start_left_behind, name):
+            if await start_left_behind(control, name):
                 return 0
             raise
         return await go_back(control, match.name)

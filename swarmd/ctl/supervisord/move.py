@@ -22,7 +22,7 @@ from supervisor.states import RUNNING_STATES, ProcessStates
 from supervisor.xmlrpc import SupervisorTransport
 
 from swarmd import api
-from swarmd.api import tasks
+from swarmd.api import labels, supervisor_programs, tasks
 from swarmd.api.lifecycle import stopping, task_restarts
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.settings import options as service_options
@@ -137,6 +137,7 @@ async def _deploy(
     longest = max(service_options.of_service(spec).min_uptime or 0 for spec in specs.values())
     seconds = options.timeout_seconds or _DEPLOY_SECONDS + longest
     request.rollback_on_failure = False
+    earlier = {task.id for task in await _list_tasks_of(control, early)}  # on a removed server
     status = await rollout.run(
         control,
         replace(plan.stack, services=early),
@@ -145,7 +146,7 @@ async def _deploy(
         options=replace(options, detach=False, timeout_seconds=seconds),
         members=await list_all(control, "node"),
     )
-    if not (status := status or await _report_early_exits(control, early)):
+    if not (status := status or await _report_early_exits(control, early, earlier)):
         for name in late:
             options.report(f"Creating service {name}, which was stopped or failing")
         await operations.add(control, replace(plan.stack, services=late), stopped=True)
@@ -153,13 +154,16 @@ async def _deploy(
     return status
 
 
-async def _report_early_exits(control: Control, names: Iterable[str]) -> int:
-    """Fail for an exit with 0 within `startsecs`, which a deployment accepts but which is FATAL."""
+async def _list_tasks_of(control: Control, names: Iterable[str]) -> list[api.Task]:
     service_ids = [item.id for item in (await list_named(control, "service", names)).values()]
-    for task in await list_tasks(control, service_ids=service_ids):
-        if task.status.state == api.TaskState.COMPLETE and not task_restarts.exited_after_start(
-            task
-        ):
+    return await list_tasks(control, service_ids=service_ids) if service_ids else []
+
+
+async def _report_early_exits(control: Control, names: Iterable[str], ignored: set[str]) -> int:
+    """Fail for an exit with 0 within `startsecs`, which a deployment accepts but which is FATAL."""
+    for task in await _list_tasks_of(control, names):
+        is_new_exit = task.status.state == api.TaskState.COMPLETE and task.id not in ignored
+        if is_new_exit and not task_restarts.exited_after_start(task):
             _say(f"{task.service_annotations.name} exited with 0 before its startsecs had passed")
             return 1
     return 0
@@ -272,10 +276,30 @@ async def go_back(control: Control, stack: str) -> int:
         return await detached.run(lock, control, _hand_back, settings, old, service_ids)
 
 
-def start_left_behind(stack: str) -> bool:
+async def start_left_behind(control: Control, stack: str) -> bool:
     """Start the supervisord of a stack that has been removed. Return whether it has one."""
     if not (name := unit.find_left_behind(stack)):
         return False
+    node_id = read_report(local_node.find_state_dir(control.settings)).get("node_id")
+    for task in filter(_is_converted, await list_all(control, "task")):
+        if task.node_id == node_id and tasks.is_wanted(task):
+            annotations = task.service_annotations
+            owner = annotations.labels.get(labels.STACK) or annotations.name
+            raise FailedPreconditionError(
+                f"{owner} was converted from a supervisord.conf, so its programs could run twice:"
+                f" run `swarmd rm {owner}` or `swarmd stop {owner}` first"
+            )
+    await asyncio.to_thread(_start_unit, name)
+    return True
+
+
+def _is_converted(task: api.Task) -> bool:
+    """Return whether the task is from `stack from-supervisor`, instead of a deployed file."""
+    is_deployed = supervisor_programs.LABEL in task.service_annotations.labels
+    return "SUPERVISOR_ENABLED=1" in task.spec.container.env and not is_deployed
+
+
+def _start_unit(name: str) -> None:
     old = Predecessor(0, (), unit=name, is_enabled=True)
     unit.give_back(old)
     old.start()
@@ -283,7 +307,6 @@ def start_left_behind(stack: str) -> bool:
     if show_unit("--", name).get("ActiveState") != "active":
         raise SwarmError(f"{name} is unblocked, but did not start: see `journalctl -u {name}`")
     echo_wrapped(f"{name} runs the programs again")
-    return True
 
 
 async def _hand_back(
@@ -293,10 +316,13 @@ async def _hand_back(
     for task in filter(tasks.is_wanted, await list_tasks(control, service_ids=service_ids)):
         running[task.service_annotations.name].add(task.slot)
     echo_wrapped(f"Stopping the programs of {settings.stack}")
+    record = unit.find_record(StateDir(Path(settings.state_dir)), settings.stack)
+    if record:  # A boot undoes this stop, which can take minutes, but not the stored one.
+        with contextlib.suppress(SwarmError):
+            await asyncio.to_thread(systemctl, "stop", "--", record.name)
     stop = await operations.begin(control, Deployment.STOP, service_ids=service_ids)
     if await follow(control, stop, Options(quiet=True)):
         raise SwarmError(f"the move back was interrupted: see `swarmd status {settings.stack}`")
-    record = unit.find_record(StateDir(Path(settings.state_dir)), settings.stack)
     try:
         await asyncio.to_thread(start_old, old, settings)
     except SwarmError as error:

@@ -153,7 +153,8 @@ def test_stack_of_a_removed_server_is_deployed_on_another(flags, has_supervisord
     with manager_cluster(2, lambda _: RealNode("--hostname=web")) as managers:
         new, old = managers.nodes
         site, old_id = Site(old), read_report(StateDir(old.state_dir))["node_id"]
-        site.programs(web=SLEEP, idle=SLEEP)
+        exits_once = "command=sh -c '[ -e DIR/ran ] && exec sleep 1000; touch DIR/ran'"
+        site.programs(web=f"{exits_once}\nautorestart=true", idle=SLEEP)
         site.deploy(flags)
         site.shell = Shell(new, site.directory)
         assert "belongs to web" in site.deploy(flags, status=1)
