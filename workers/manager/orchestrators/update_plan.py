@@ -21,7 +21,7 @@ from enum import Enum, auto
 from typing import Final
 
 from swarmd import api
-from swarmd.api import conditions, defaults, nodes, services, tasks, times
+from swarmd.api import conditions, defaults, labels, nodes, services, tasks, times
 from swarmd.api.conditions import UpdateCondition
 from swarmd.api.lifecycle import moves, reloads, task_restarts
 from swarmd.api.replicas import failures, overlap, traits
@@ -429,7 +429,9 @@ class Rollout:
 
     def _first_batch_deadline(self) -> float:
         """Return when monitoring of the first batch ends, or 0 if it does not apply."""
-        is_configured = self.service.spec.HasField("update") or services.rolling_back(self.service)
+        spec = self.service.spec  # `swarmd start` stores update settings that nobody has chosen
+        has_settings = spec.HasField("update") and labels.STARTED_BY not in spec.annotations.labels
+        is_configured = has_settings or services.rolling_back(self.service)
         settled_times = [since for since in self._settled.values() if since]
         if is_configured or not self._parallelism or not settled_times:
             return 0.0

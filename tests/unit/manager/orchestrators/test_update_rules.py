@@ -50,6 +50,15 @@ async def test_first_batch_of_a_global_service_is_named_by_its_node(cluster):
     assert cluster.get(web).update_status.message.endswith("watching web on a for 5 s")
 
 
+async def test_started_program_keeps_its_other_replica_until_the_first_has_been_monitored(cluster):
+    started = {"swarmd.started-by": "root:/srv"}
+    web = await cluster.deploy(service(replicas=2, labels=started, update=config(monitor=2)))
+    await cluster.update(web, version("v2"))
+    assert ["v2", "v1"] == cluster.versions(web)
+    await cluster.advance(5)
+    assert ["v2", "v2"] == cluster.versions(web)
+
+
 async def test_updates_of_two_services_keep_their_own_pace(cluster):
     slow = container(name="slow", replicas=2, update=config(delay=9))
     fast = await cluster.deploy(slow, container(replicas=2, update=config(delay=3)))
