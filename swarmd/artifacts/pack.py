@@ -18,6 +18,8 @@ from swarmd.artifacts.limits import ArtifactError
 IGNORE_FILE: Final = ".swarmdignore"
 _ALWAYS_IGNORED: Final = frozenset({".git", ".hg", ".svn", "__pycache__"})
 _ADVICE: Final = f"list what is not needed in {IGNORE_FILE}"
+_SQLITE_HEADER: Final = b"SQLite format 3\0"
+_SQLITE_PAGE_BYTES: Final = 512  # every page size is a multiple
 _END: Final = bytes(2 * tarfile.BLOCKSIZE)
 
 
@@ -51,6 +53,18 @@ class LocalArtifact:
         files = [entry.name for entry in self._entries if not entry.isdir()]
         return git_ignored.find(self._path, files, self._patterns) if files else []
 
+    def databases(self) -> list[str]:
+        """Return the packed SQLite databases that the ignore file does not confirm."""
+        return [
+            entry.name
+            for entry in self._entries
+            if entry.isfile()
+            and entry.size >= _SQLITE_PAGE_BYTES
+            and entry.size % _SQLITE_PAGE_BYTES == 0
+            and self._patterns.ignores(entry.name, is_directory=False) is not False
+            and _is_database(self._path / entry.name)
+        ]
+
     def _check_file(self) -> None:
         info = self._path.stat()
         if not stat.S_ISREG(info.st_mode):
@@ -81,6 +95,11 @@ class LocalArtifact:
                 yield from _read(self._path / entry.name, entry.size)
                 yield _padding(entry)
         yield _END
+
+
+def _is_database(path: Path) -> bool:
+    with path.open("rb") as file:
+        return file.read(len(_SQLITE_HEADER)) == _SQLITE_HEADER
 
 
 def _header(entry: tarfile.TarInfo) -> bytes:

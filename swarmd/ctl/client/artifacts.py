@@ -158,6 +158,8 @@ async def _pin_local(control: Control, source: Source, *, upload: bool) -> Sourc
     local, content_hash = await asyncio.to_thread(LocalArtifact, path), hashlib.sha256()
     if ignored := await asyncio.to_thread(local.ignored_by_git):
         _warn(source, _describe_ignored(ignored))
+    for database in (await asyncio.to_thread(local.databases))[:_MAX_LISTED_PATHS]:
+        _warn(source, _describe_database(database))
     async for data in _read(local, f"Reading {name}"):
         content_hash.update(data)
     digest = content_hash.hexdigest()
@@ -176,6 +178,14 @@ def _describe_ignored(paths: list[str]) -> str:
     return (
         f"includes files that Git ignores: {names}. In .swarmdignore, add a line such as"
         f' "{paths[0]}" to leave them out, or "!{paths[0]}" to ship them without this warning'
+    )
+
+
+def _describe_database(path: str) -> str:
+    return (
+        f"includes the SQLite database {path}, and the next release loses what the program writes"
+        f' to it. Keep it in a data directory (x-swarmd: data_directory), or add "!{path}" to'
+        " .swarmdignore if the program only reads it"
     )
 
 

@@ -1,7 +1,9 @@
 """The forms of an artifact's source on a real node."""
 
+import contextlib
 import gzip
 import json
+import sqlite3
 from collections.abc import Iterator
 
 import pytest
@@ -48,12 +50,17 @@ def test_relative_working_dir_runs_the_artifact_and_ignored_files_are_reported(n
     (tmp_path / "backend/run").chmod(0o755)
     (tmp_path / ".gitignore").write_text(".env")
     (tmp_path / ".env").touch()
+    (tmp_path / ".swarmdignore").write_text("!cities.db")
+    for name in ("site.db", "cities.db"):
+        with contextlib.closing(sqlite3.connect(tmp_path / name)) as database:
+            database.execute("create table t (a)")
     web = {"image": "host", "command": "./run", "working_dir": "backend"}
     compose = {"services": {"web": web | {"x-swarmd": {"artifact": "."}}}}
     (tmp_path / "compose.yaml").write_text(json.dumps(compose))
     result = node.ctl("stack", "deploy", "-c", str(tmp_path / "compose.yaml"), "shop")
     assert 0 == result.returncode, result.stderr
     assert "files that Git ignores: .env." in result.stderr
+    assert ("database site.db" in result.stderr, "cities.db" in result.stderr) == (True, False)
     assert "resolves to" not in result.stderr
     wait_for_log(node, "shop_web", "/backend.")
     assert str(tmp_path) not in node.ctl("service", "logs", "shop_web").stdout
