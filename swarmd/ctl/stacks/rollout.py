@@ -1,6 +1,6 @@
 """Deploy a stack whose files have been read, or show what that would do."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import click
 
@@ -67,6 +67,12 @@ async def run(
             control, desired.services.values(), options.timeout_seconds, quiet=options.quiet
         )
     return status
+
+
+def warn_of_obsolete(desired: Stack, existing: Mapping[str, api.Service]) -> None:
+    """Name the services that a deployment without --prune leaves behind."""
+    for name in sorted(existing.keys() - desired.services.keys()):
+        warn(printable(f"{name} is no longer in the files: --prune removes it"))
 
 
 async def _print_deploy_warnings(

@@ -85,10 +85,10 @@ async def deploy_file(
                 " this there, choose another name with --name, or remove that node first"
             )
         plan = await asyncio.to_thread(make_plan, name, path, state_dir, existing, variables)
-        obsolete = () if request.prune else sorted(existing.keys() - plan.stack.services.keys())
-        stale = (f"{item} is no longer in the files: --prune removes it" for item in obsolete)
-        for notice in (*plan.stack.notices, *stale):
+        for notice in plan.stack.notices:
             warn(printable(notice))
+        if not request.prune:
+            rollout.warn_of_obsolete(plan.stack, existing)
         if plan.old:
             lines = await describe_deployment(control, plan.stack, settings)  # the manager's checks
             if not dry_run:

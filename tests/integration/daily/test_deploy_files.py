@@ -179,3 +179,10 @@ def test_first_deployment_names_the_command_that_starts_a_node():
     with RealNode() as node:
         node.environment["SWARMD_LISTEN_CONTROL_API"] = str(node.socket)
         assert "no node yet: run `swarmd start`" in Shell(node, node.root).run("deploy", 1)
+
+
+def test_renamed_service_is_reported_until_it_is_pruned(shell):
+    shell.run("deploy")
+    (shell.directory / "compose.yml").write_text(COMPOSE.replace("web:", "site:"))
+    for flags, warns in (("--dry-run", True), ("", True), ("--prune", False)):
+        assert ("shop_web is no longer in the files" in shell.run(f"deploy {flags}")) == warns

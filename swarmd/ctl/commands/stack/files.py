@@ -177,12 +177,14 @@ async def deploy(
     networks = await list_all(control, "network")
     context = with_cluster_networks(sources.context(), members, networks)
     context = replace(context, is_only_node=len(members) == 1 and not control.settings.hosts)
+    current = await list_stack_objects(control, "service", name)
     if not context.attaches_host_processes:
-        current = await list_stack_objects(control, "service", name)
         specs = {key.removeprefix(f"{name}_"): service.spec for key, service in current.items()}
         context = replace(context, deployed=specs)
     desired = await asyncio.to_thread(_read_stack, name, sources, context)
     _warn(*desired.notices, *excluded_node_warnings(desired, members, networks))
+    if not prune:
+        rollout.warn_of_obsolete(desired, current)
     if options.is_daily:
         await new_programs.check(control, desired, members, waits=not (dry_run or options.detach))
     credentials = await _find_credentials(desired) if with_registry_auth else {}
