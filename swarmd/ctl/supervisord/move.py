@@ -317,9 +317,9 @@ async def _hand_back(
         running[task.service_annotations.name].add(task.slot)
     echo_wrapped(f"Stopping the programs of {settings.stack}")
     record = unit.find_record(StateDir(Path(settings.state_dir)), settings.stack)
-    if record:  # A boot undoes this stop, which can take minutes, but not the stored one.
-        with contextlib.suppress(SwarmError):
-            await asyncio.to_thread(systemctl, "stop", "--", record.name)
+    if record and show_unit("--", record.name).get("ActiveState") == "active":
+        # A boot undoes this stop, which can take minutes, but not the stored one.
+        await asyncio.to_thread(systemctl, "stop", "--", record.name)
     stop = await operations.begin(control, Deployment.STOP, service_ids=service_ids)
     if await follow(control, stop, Options(quiet=True)):
         raise SwarmError(f"the move back was interrupted: see `swarmd status {settings.stack}`")
