@@ -34,6 +34,11 @@ def test_seeds_violate_no_invariant(summary):
     assert summary.manager_starts > summary.seeds  # some managers crashed and restarted
 
 
+def test_rollback_holds_a_new_replica_although_a_down_node_keeps_its_removed_task():
+    plan = Plan(nodes=3, services=1, faults=("deployments", "node-crash", "partition"))
+    assert scenario.Scenario(12, plan).run().violation is None
+
+
 def test_seeds_evaluate_most_invariants(summary):
     """Rare ones depend on the seeds. Each has a seed of its own in test_bugs_are_caught."""
     evaluated = {name for name, reason in +summary.checks if not reason}

@@ -178,6 +178,8 @@ def mark_start_reason(task: api.Task, previous: api.Task, service: api.Service) 
     if not dependencies.read(service.spec):
         return
     if causes.returns_to_older_version(service):
+        if previous.desired_state == api.TaskState.REMOVE and not is_proven(previous):
+            return  # Only a node that is down keeps such a task. The replica is a new one.
         TaskLabel.START_REASON.write(task, StartReason.RESTART)
     elif (
         task.job_iteration == previous.job_iteration
