@@ -17,7 +17,7 @@ from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.urls import show_urls
 from swarmd.ctl.stacks import attempts, new_programs
-from swarmd.ctl.stacks.deploy import DeploySettings, network_warnings, prepare
+from swarmd.ctl.stacks.deploy import DeploySettings, network_warnings, obsolete_services, prepare
 from swarmd.ctl.stacks.dry_run import describe_deployment, list_differences
 
 
@@ -71,7 +71,8 @@ async def run(
 
 def warn_of_obsolete(desired: Stack, existing: Mapping[str, api.Service]) -> None:
     """Name the services that a deployment without --prune leaves behind."""
-    for name in sorted(existing.keys() - desired.services.keys()):
+    for service in obsolete_services(desired, existing):
+        name = service.spec.annotations.name
         warn(printable(f"{name} is no longer in the files: --prune removes it"))
 
 
