@@ -270,10 +270,12 @@ class AlertMonitor:
                 news.setdefault(topic.id, []).extend(detection.observe_removal(tx, topic))
             elif grouping.is_due(topic, now, interval):
                 news.setdefault(topic.id, [])
+        # The alerts of one commit are sent in the order of their IDs.
+        new_ids = sorted(ids.new_id(self._rng) for _ in news)
         results = await self._guard.batch(
             [
-                partial(_update_topic, topic_id, observations, now, ids.new_id(self._rng))
-                for topic_id, observations in news.items()
+                partial(_update_topic, topic_id, news[topic_id], now, new_id)
+                for topic_id, new_id in zip(news, new_ids, strict=True)
             ]
         )
         for topic_id in [topic_id for topic_id, later in self._news.items() if not later]:

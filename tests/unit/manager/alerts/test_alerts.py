@@ -431,3 +431,17 @@ async def test_run_that_hangs_is_reported_until_a_run_succeeds(cluster):
     await edit(cluster.store, job, lambda job: runs.end(job, cluster.clock.now()))
     await cluster.run_for(5)
     assert cluster.events == ["service.down", "service.recovered"]
+
+
+async def test_alerts_of_one_commit_are_sent_in_the_order_of_their_causes(cluster):
+    members = [await new_node(cluster) for _ in range(8)]
+
+    def lose_all(tx):
+        for member in members:
+            node = tx.nodes.copy(member.id)
+            node.status.state = NodeState.DOWN
+            tx.nodes.update(node)
+
+    await cluster.store.update(lose_all)
+    await cluster.run_for(5)
+    assert [alert["node_id"] for alert in cluster.sent] == [node.id for node in members]
