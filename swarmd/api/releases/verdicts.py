@@ -115,6 +115,8 @@ def evaluate(
         verdict, is_final = Verdict.CONVERGED, _is_convergence_final(service, converged)
     else:
         verdict = Verdict.WAITING
+        if services.is_replicated_job(service) and not service.spec.replicated_job.max_concurrent:
+            reasons = (*reasons, "no task can start, because --max-concurrent is 0")
     any_running = any(slot.state is SlotState.RUNNING for slot in slots)
     goal = "complete" if services.is_job(service) or (converged and not any_running) else "running"
     task_ids = frozenset(slot.last.id for slot in slots if not slot.is_proven)

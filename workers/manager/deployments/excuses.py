@@ -33,6 +33,12 @@ def find_down(tx: ReadTx, service: api.Service, changed_at: float, now: float) -
     ]
 
 
+def has_run(tx: ReadTx, service: api.Service) -> bool:
+    """Return False for a service that has never worked, which has no excuse for being down."""
+    record, own = tx.records.get(service.id), tx.tasks.find(by.service(service.id))
+    return bool(record and record.working_revision) or any(map(tasks.is_serving, own))
+
+
 def _is_down(replica: Replica) -> bool:
     """Return whether the replica has a problem, or has yet to recover from a failure."""
     has_failed = replica.state not in WORKING and any(map(failures.last, replica.slot.history))

@@ -114,7 +114,8 @@ class Rollback:
             if (service := self.tx.services.get(member.service_id)) is None:
                 continue
             if member.change:
-                member.down[:] = excuses.find_down(self.tx, service, self.now, self.now)
+                if excuses.has_run(self.tx, service):
+                    member.down[:] = excuses.find_down(self.tx, service, self.now, self.now)
             elif changes.needs_retry(self.tx, service, self.now):
                 specs[member.name] = switching.forced(service.spec)
                 member.change, member.pending = Deployment.RETRY, True

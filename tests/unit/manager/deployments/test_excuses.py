@@ -109,3 +109,16 @@ async def test_starting_a_stopped_service_does_not_undo_the_deployment(plane):
     await plane.apply(stopping.started(plane.service("worker").spec))
     assert Deployment.SUCCEEDED == (await plane.finish(deployment)).state
     assert ([2], [2]) == (plane.versions(), plane.versions("worker"))
+
+
+async def test_rollback_does_not_excuse_a_service_that_has_never_run(plane):
+    first = member("web", 1)
+    first.task.placement.constraints.append("node.labels.disk==ssd")
+    await plane.apply(first)
+    await plane.wait(120)
+    first.annotations.labels["team"] = "shop"
+    await plane.apply(first)
+    await plane.wait(10)
+    result = await plane.run(action=Deployment.ROLLBACK, revision=1, timeout_seconds=30)
+    assert Deployment.FAILED == result.state
+    assert "no suitable node" in result.cause

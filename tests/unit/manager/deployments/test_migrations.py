@@ -194,3 +194,11 @@ async def test_only_a_job_without_a_schedule_can_be_skipped(plane, spec):
     spec.annotations.labels[SKIP] = "true"
     with pytest.raises(InvalidArgumentError, match="needs a job without a schedule"):
         await plane.apply(spec)
+
+
+async def test_deployment_ends_if_its_job_may_run_no_task(plane):
+    job, web = release(1)
+    job.replicated_job.max_concurrent = 0
+    result = await plane.finish(await plane.begin(job, web), seconds=700)
+    assert Deployment.FAILED == result.state
+    assert "--max-concurrent is 0" in result.cause
