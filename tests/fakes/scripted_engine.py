@@ -11,6 +11,7 @@ VALID_RESPONSES: Mapping[str, tuple[int, object]] = {
     "/info": (200, {"SecurityOptions": [], "Labels": ["disk=ssd"]}),
     "/containers/json": (200, []),
     "/plugins": (200, []),
+    "/volumes": (200, {"Volumes": None}),
 }
 
 

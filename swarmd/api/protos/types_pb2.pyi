@@ -1352,6 +1352,7 @@ class NodeDescription(_message.Message):
     FIPS_FIELD_NUMBER: _builtins.int
     CSI_INFO_FIELD_NUMBER: _builtins.int
     OUTAGES_FIELD_NUMBER: _builtins.int
+    VOLUMES_FIELD_NUMBER: _builtins.int
     hostname: _builtins.str
     fips: _builtins.bool
     @_builtins.property
@@ -1368,6 +1369,12 @@ class NodeDescription(_message.Message):
     def outages(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeDescription.Outage]:
         """The last few, oldest first. Agents before 0.7.0 report none."""
 
+    @_builtins.property
+    def volumes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Docker Engine's named local volumes that no stack has created. The list is
+        truncated. Agents before 0.7.0 report none.
+        """
+
     def __init__(
         self,
         *,
@@ -1379,10 +1386,11 @@ class NodeDescription(_message.Message):
         fips: _builtins.bool = ...,
         csi_info: _abc.Iterable[Global___NodeCSIInfo] | None = ...,
         outages: _abc.Iterable[Global___NodeDescription.Outage] | None = ...,
+        volumes: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["engine", b"engine", "platform", b"platform", "resources", b"resources", "tls_info", b"tls_info"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["csi_info", b"csi_info", "engine", b"engine", "fips", b"fips", "hostname", b"hostname", "outages", b"outages", "platform", b"platform", "resources", b"resources", "tls_info", b"tls_info"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["csi_info", b"csi_info", "engine", b"engine", "fips", b"fips", "hostname", b"hostname", "outages", b"outages", "platform", b"platform", "resources", b"resources", "tls_info", b"tls_info", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

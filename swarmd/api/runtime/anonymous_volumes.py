@@ -17,10 +17,15 @@ _PLUGIN: Final = "AnonymousVolume"
 _GENERATED_NAME: Final = re.compile(r"[a-f0-9]{64}")
 
 
+def is_generated(name: str) -> bool:
+    """Return whether Docker Engine has chosen a volume's name."""
+    return bool(_GENERATED_NAME.fullmatch(name))
+
+
 def in_mounts(mounts: Iterable[Mapping[str, Any]]) -> Iterator[str]:
     """Yield the paths of the anonymous volumes among a container's mounts, in Docker's JSON."""
     for mount in mounts:
-        if _GENERATED_NAME.fullmatch(mount.get("Name") or ""):
+        if is_generated(mount.get("Name") or ""):
             yield mount["Destination"]
 
 

@@ -61,6 +61,17 @@ async def test_describe_reports_plugins_labels_and_version(engine: DockerEngine)
     assert description.engine.engine_version
 
 
+async def test_describe_reports_only_named_volumes_outside_stacks(engine: DockerEngine) -> None:
+    created = [
+        engine.client.create_volume("blog_db", labels={"com.docker.compose.project": "blog"}),
+        engine.client.create_volume("shop_db", labels={"com.docker.stack.namespace": "shop"}),
+        engine.client.create_volume(),
+    ]
+    description = api.NodeDescription()
+    await engine.executor.describe(description)
+    assert {"blog_db"} == {volume["Name"] for volume in created} & set(description.volumes)
+
+
 async def test_overlay_driver_is_not_advertised(engine: DockerEngine) -> None:
     description = api.NodeDescription()
     await engine.executor.describe(description)

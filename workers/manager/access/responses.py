@@ -199,6 +199,7 @@ class Filter:
         """Redact the node's problems, which can quote the error of any stack's task."""
         if self._permissions.has(Grant.DEPLOYER, ""):
             return True
+        del node.description.volumes[:]  # They belong to no stack.
         for plugin in node.description.engine.plugins:
             if plugin.type == node_problems.PLUGIN:
                 kind, _, text = plugin.name.partition(": ")

@@ -267,14 +267,14 @@ def holds_slot(tx: ReadTx, task: api.Task | None) -> bool:
 
 def removed_predecessors(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Task]:
     """Return the tasks of removed services that still run with this one's name or volumes."""
-    names = affinity.volume_names(task)
+    names = affinity.volume_names(task.spec)
     return _removed_namesakes(tx, service, task) + [
         other
         for node_id in sorted({pin.node_id for pin in affinity.volume_pins(tx, task)})
         for other in tx.tasks.find(by.node(node_id))
         if tx.services.get(other.service_id) is None
         and holds_slot(tx, other)
-        and names & affinity.volume_names(other)
+        and names & affinity.volume_names(other.spec)
     ]
 
 

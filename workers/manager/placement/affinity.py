@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import nodes, services, tasks
+from swarmd.api import nodes, services, tasks, volumes
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.jobs import runs
 from swarmd.api.protos.pins_pb2 import Pin
@@ -87,22 +87,26 @@ def recall(tx: ReadTx, task: api.Task) -> None:
 
 
 def _volume_node(tx: ReadTx, task: api.Task) -> str:
-    """Return the one node on which other services have the task's volumes, if it can go there.
+    """Return the one node that has the task's volumes, if it can go there.
 
     Of a removed service, only the same replica counts, because each may have had its own data.
+    The engines' reports count only for volumes that no service has used yet.
     """
+    names, pins = volume_names(task.spec), volume_pins(tx, task)
     node_ids = {
         pin.node_id
-        for pin in volume_pins(tx, task)
+        for pin in pins
         if tx.services.get(pin.service_id) is not None or slot_of(pin) == task.slot
     }
+    if names and not (pins or tx.pins.has(by.service(task.service_id))):
+        node_ids = {n.id for n in tx.nodes.find() if not names.isdisjoint(n.description.volumes)}
     node = tx.nodes.get(node_ids.pop()) if len(node_ids) == 1 else None
     return node.id if node is not None and local_data.may_return(task, node) else ""
 
 
 def volume_pins(tx: ReadTx, task: api.Task) -> list[Pin]:
     """Return the Pins of the other services that have, or had, one of the task's named volumes."""
-    names = volume_names(task)
+    names = volume_names(task.spec)
     pins = tx.pins.find() if names else ()
     return [
         pin
@@ -111,10 +115,11 @@ def volume_pins(tx: ReadTx, task: api.Task) -> list[Pin]:
     ]
 
 
-def volume_names(task: api.Task) -> set[str]:
-    mounts = task.spec.container.mounts
-    named = {mount.source for mount in mounts if mount.type == api.Mount.VOLUME}
-    return named and named.intersection(traits.local_data(task))
+def volume_names(spec: api.TaskSpec) -> set[str]:
+    """Return the local volumes that others can share. A template gives each replica its own."""
+    mounts = (mount for mount in spec.container.mounts if mount.type == api.Mount.VOLUME)
+    named = {mount.source for mount in mounts if "{{" not in mount.source}
+    return named and named.intersection(volumes.local_data(spec))
 
 
 def former_pins(tx: ReadTx, task: api.Task) -> list[Pin]:

@@ -1,14 +1,15 @@
-"""The rule that keeps services on one node if they reach each other at localhost.
+"""The rule that keeps services on one node if they share localhost or a named volume.
 
 Linked services form a group. Its home is the node to which a member is tied by its data or its
 constraints. Without such a member, it is the node on which the group runs, and the group moves as a
 whole if that node is drained or lost. A service belongs to no group if its spec spreads it, or if
-it already ran apart from a dependency when the rule first applied to it.
+it already ran apart from the others when the rule first applied to it.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
+from itertools import pairwise
 
 from swarmd import api
 from swarmd.api import labels, nodes, services, tasks
@@ -66,8 +67,12 @@ class Group:
 
     def describe(self, service_id: str) -> str:
         """Return why a member stays on the group's node."""
-        other = next(member for member in self.members if member.id != service_id)
-        return f"it shares localhost with {other.spec.annotations.name}"
+        volumes = {member.id: affinity.volume_names(member.spec.task) for member in self.members}
+        others = [member for member in self.members if member.id != service_id]
+        for other in others:
+            if shared := volumes[service_id] & volumes[other.id]:
+                return f"it shares the volume {min(shared)} with {other.spec.annotations.name}"
+        return f"it shares localhost with {others[0].spec.annotations.name}"
 
     def live_tasks(self, member: api.Service) -> list[api.Task]:
         """Return a member's tasks that should run and have not ended, newest first."""
@@ -146,13 +151,33 @@ class Groups:
     @cached_property
     def _neighbors(self) -> dict[str, set[str]]:
         tx, graph = self._tx, dict[str, set[str]]()
-        links = find_links(tx) if len(tx.nodes.find()) > 1 else []
-        for client, server in links:
-            is_spread = _is_spread(client) or _is_spread(server) or _has_replicated_data(server)
-            if not (is_spread or _excludes(tx, client, server) or _runs_apart(tx, client, links)):
-                graph.setdefault(client.id, set()).add(server.id)
-                graph.setdefault(server.id, set()).add(client.id)
+        if len(tx.nodes.find()) > 1:
+            for first, second in (*_localhost_pairs(tx), *_volume_pairs(tx)):
+                graph.setdefault(first, set()).add(second)
+                graph.setdefault(second, set()).add(first)
         return graph
+
+
+def _localhost_pairs(tx: ReadTx) -> Iterator[tuple[str, str]]:
+    links = find_links(tx)
+    for client, server in links:
+        is_spread = _is_spread(client) or _is_spread(server) or _has_replicated_data(server)
+        if not (is_spread or _excludes(tx, client, server) or _runs_apart(tx, client, links)):
+            yield client.id, server.id
+
+
+def _volume_pairs(tx: ReadTx) -> Iterator[tuple[str, str]]:
+    """Link the services of each named volume, unless they already have copies on several nodes."""
+    users: dict[str, list[str]] = {}
+    for service in tx.services.find():
+        if service.spec.task.container.mounts and not _is_spread(service):
+            for name in affinity.volume_names(service.spec.task):
+                users.setdefault(name, []).append(service.id)
+    for service_ids in users.values():
+        if len(service_ids) > 1:
+            used = {pin.node_id for key in service_ids for pin in tx.pins.find(by.service(key))}
+            if sum(map(nodes.can_keep_tasks, filter(None, map(tx.nodes.get, used)))) <= 1:
+                yield from pairwise(service_ids)
 
 
 def find_links(tx: ReadTx) -> list[localhost.Link]:

@@ -330,3 +330,43 @@ async def test_replicas_of_one_service_still_get_a_volume_on_each_node(cluster):
     db = await deploy(cluster)
     await cluster.change(db, lambda db: setattr(db.spec.replicated, "replicas", 2))
     assert ["a", "b"] == cluster.locations(db)
+
+
+async def test_services_that_are_created_together_share_the_node_of_their_volume(cluster):
+    await cluster.add_nodes("b", "c")
+    web, worker = with_volume("front", replicas=2), with_volume("worker")
+    await cluster.deploy(web, worker)
+    (home,) = cluster.locations(worker)
+    assert [home, home] == cluster.locations(web)
+    await cluster.change(cluster.node(home), lambda n: setattr(n.spec, "availability", "DRAIN"))
+    await cluster.advance(60)
+    (new_home,) = cluster.locations(worker)
+    assert (new_home != home, [new_home, new_home]) == (True, cluster.locations(web))
+
+
+async def test_constraint_of_one_service_selects_the_node_of_a_shared_volume(cluster):
+    await cluster.add_nodes("b", "c")
+    web, worker = with_volume("front"), with_volume("worker")
+    worker.spec.task.placement.constraints.append("node.hostname==c")
+    await cluster.deploy(web, worker)
+    assert ["c"] == cluster.locations(web) == cluster.locations(worker)
+
+
+async def test_services_that_already_have_a_volume_on_several_nodes_keep_spreading(cluster):
+    await cluster.add_nodes("b", "c")
+    web = with_volume("front", replicas=2)
+    await cluster.deploy(web)
+    await cluster.deploy(with_volume("worker"))
+    await cluster.change(web, lambda web: setattr(web.spec.replicated, "replicas", 3))
+    assert ["a", "b", "c"] == sorted(cluster.locations(web))
+
+
+@pytest.mark.parametrize("home", ["a", "b", "c"])
+async def test_new_service_goes_to_the_node_whose_engine_has_its_volume(cluster, home):
+    await cluster.add_nodes("b", "c")
+    await cluster.change(cluster.node(home), lambda n: n.description.volumes.append("data"))
+    db = with_volume("db")
+    await cluster.deploy(db)
+    assert [home] == cluster.locations(db)
+    await cluster.change(db, lambda db: setattr(db.spec.replicated, "replicas", 2))
+    assert 2 == len(set(cluster.locations(db)))

@@ -4,9 +4,12 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.api import labels
+from swarmd.api.runtime import anonymous_volumes
 
 ENGINE: Final = ("Engine", "docker")
 """The plugin entry that shows the scheduler that this node can run containers."""
+_MAX_VOLUMES: Final = 1000
 _PLUGIN_TYPES: Final = ("Volume", "Authorization", "Log")
 _CAPABILITIES: Final = {"volumedriver": "Volume", "networkdriver": "Network", "logdriver": "Log"}
 NETWORK_DRIVERS: Final = frozenset({"bridge", "host", "null"})
@@ -29,9 +32,22 @@ def from_info(
     return description
 
 
+def unmanaged_volumes(volumes: Iterable[Mapping[str, Any]]) -> list[str]:
+    """Return the named local volumes that no stack has created, such as those of Docker Compose."""
+    names = (
+        volume["Name"]
+        for volume in volumes
+        if volume["Driver"] == "local"
+        and labels.STACK not in (volume.get("Labels") or ())
+        and not anonymous_volumes.is_generated(volume["Name"])
+    )
+    return sorted(names)[:_MAX_VOLUMES]
+
+
 def describe(description: api.NodeDescription, addition: api.NodeDescription) -> None:
     """Add the engine's description; the node's own options take precedence."""
     description.engine.MergeFrom(addition.engine)
+    description.volumes.extend(addition.volumes)
     known = {_kind(resource) for resource in description.resources.generic}
     description.resources.generic.extend(
         resource for resource in addition.resources.generic if _kind(resource) not in known
