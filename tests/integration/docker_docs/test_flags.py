@@ -7,8 +7,10 @@ from pathlib import Path
 import click
 import pytest
 
+from swarmd.cli.main import main as node_main
 from swarmd.ctl.main import main
 
+PROGRAMS = {"swarmctl": main, "swarmd": node_main}
 FLAGS = {
     "service create": (
         "--cap-add, --cap-drop, --config, --constraint, --container-label, --credential-spec, -d "
@@ -120,10 +122,12 @@ def test_help_examples_parse(path: tuple[str, ...], tmp_path: Path) -> None:
     for line in getattr(command, "examples", "").strip().splitlines():
         command_line = re.sub(r'^eval "\$\((.*?)\)".*| > [\w.-]+$', r"\1", line)
         pipeline = [shlex.split(part) for part in command_line.split(" | ")]
-        invocations = [rest for first, *rest in pipeline if first == "swarmctl"]
+        invocations = [(PROGRAMS[first], rest) for first, *rest in pipeline if first in PROGRAMS]
         assert invocations, line
-        for args in invocations:
-            _parse(main, [str(placeholder) if arg.startswith(("./", "/")) else arg for arg in args])
+        for program, args in invocations:
+            _parse(
+                program, [str(placeholder) if arg.startswith(("./", "/")) else arg for arg in args]
+            )
 
 
 def _parse(command: click.Command, args: list[str]) -> None:

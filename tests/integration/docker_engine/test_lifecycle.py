@@ -62,11 +62,12 @@ async def test_describe_reports_plugins_labels_and_version(engine: DockerEngine)
 
 
 async def test_describe_reports_only_named_volumes_outside_stacks(engine: DockerEngine) -> None:
-    created = [
-        engine.client.create_volume("blog_db", labels={"com.docker.compose.project": "blog"}),
-        engine.client.create_volume("shop_db", labels={"com.docker.stack.namespace": "shop"}),
-        engine.client.create_volume(),
-    ]
+    with contextlib.closing(engine.daemon.client()) as client:
+        created = [
+            client.create_volume("blog_db", labels={"com.docker.compose.project": "blog"}),
+            client.create_volume("shop_db", labels={"com.docker.stack.namespace": "shop"}),
+            client.create_volume(),
+        ]
     description = api.NodeDescription()
     await engine.executor.describe(description)
     assert {"blog_db"} == {volume["Name"] for volume in created} & set(description.volumes)
