@@ -33,10 +33,10 @@ def find_down(tx: ReadTx, service: api.Service, changed_at: float, now: float) -
     ]
 
 
-def has_run(tx: ReadTx, service: api.Service) -> bool:
-    """Return False for a service that has never worked, which has no excuse for being down."""
-    record, own = tx.records.get(service.id), tx.tasks.find(by.service(service.id))
-    return bool(record and record.working_revision) or any(map(tasks.is_serving, own))
+def for_rollback(tx: ReadTx, service: api.Service, now: float) -> list[str]:
+    """Return the excused replicas of a restored service. It has to work in at least one."""
+    down = find_down(tx, service, now, now)
+    return down if len(down) < len(Summary(facts_of(tx, service, now)).replicas) else []
 
 
 def _is_down(replica: Replica) -> bool:

@@ -114,8 +114,7 @@ class Rollback:
             if (service := self.tx.services.get(member.service_id)) is None:
                 continue
             if member.change:
-                if excuses.has_run(self.tx, service):
-                    member.down[:] = excuses.find_down(self.tx, service, self.now, self.now)
+                member.down[:] = excuses.for_rollback(self.tx, service, self.now)
             elif changes.needs_retry(self.tx, service, self.now):
                 specs[member.name] = switching.forced(service.spec)
                 member.change, member.pending = Deployment.RETRY, True

@@ -58,12 +58,17 @@ def _new_member(tx: ReadTx, service: api.Service, change: Change, now: float) ->
         member.spec_version, member.revision = seen.spec_version.index, max(earlier, default=0)
         return member
     changed_at = times.seconds(change.time)
-    has_run = excuses.has_run(tx, service)
-    down = set(excuses.find_down(tx, service, changed_at, now) if has_run else ())
+    down = set(excuses.find_down(tx, service, changed_at, now) if _has_run(tx, service) else ())
     if change.kind == Deployment.SCALE:
         down |= _reached_by_pause(tx, service, changed_at or now)
     member.down[:] = sorted(down)
     return member
+
+
+def _has_run(tx: ReadTx, service: api.Service) -> bool:
+    """Return False for a service that has never worked, which has no excuse for being down."""
+    record, own = tx.records.get(service.id), tx.tasks.find(by.service(service.id))
+    return bool(record and record.working_revision) or any(map(tasks.is_serving, own))
 
 
 def _reached_by_pause(tx: ReadTx, service: api.Service, before: float) -> set[str]:
