@@ -27,14 +27,12 @@ def fix(state_dir: Path) -> str:
     """Return the command after which a node without a system unit starts at boot."""
     has_unit = personal_unit.is_personal(state_dir) and personal_unit.is_installed()
     if has_unit and not (personal_unit.is_enabled() and personal_unit.is_lingering()):
-        steps = (
-            []
-            if personal_unit.is_lingering()
-            else [f"sudo loginctl enable-linger {personal_unit.account().pw_name}"]
-        )
-        return " && ".join(
-            steps + ([] if personal_unit.is_enabled() else ["systemctl --user enable swarmd"])
-        )
+        steps = [] if personal_unit.is_enabled() else ["systemctl --user enable swarmd"]
+        if not personal_unit.is_lingering():
+            linger = f"sudo loginctl enable-linger {personal_unit.account().pw_name}"
+            # At shutdown, systemd sends SIGHUP to the programs that are still in a login session.
+            steps = [linger, *steps, "swarmd stop --tasks", "swarmd start"]
+        return " && ".join(steps)
     variables = [f"{name}={os.environ[name]}" for name in _VARIABLES if name in os.environ]
     is_default = str(state_dir) == locations.default().state_dir
     words = [*(["env", *variables] if variables else []), *swarmd_command(), "start"]

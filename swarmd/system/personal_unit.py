@@ -1,7 +1,7 @@
 """The systemd user unit of a personal node.
 
 Without lingering, a logout would stop the unit. It therefore has lingering as a condition, so that
-it can always be installed and `loginctl enable-linger` is the only step that remains.
+it can always be installed, and takes effect after `loginctl enable-linger`.
 """
 
 import contextlib

@@ -281,8 +281,9 @@ RULES: Final[tuple[Rule, ...]] = (
         lambda r: r.exits.short_runs >= loops.THRESHOLD and not _has_long_delay(r),
         State.FAILING,
         lambda r: (
-            "the program exits with 0 shortly after each start: it either daemonizes or has nothing"
-            f" to do (use --restart-condition on-failure to let it exit; {MIN_UPTIME_HINT})"
+            "the program exits with 0 shortly after each start: it either daemonizes (use its"
+            " foreground flag, or --wait-for-children) or has nothing to do (use"
+            f" --restart-condition on-failure to let it exit; {MIN_UPTIME_HINT})"
             if r.exits.last is None or r.exits.ended_as(_Task.COMPLETE)
             else _last_error(r)
         ),
