@@ -170,6 +170,7 @@ class UpdateCondition(_Condition):
     RUN = "message", "run {}"
     """A run of a scheduled job has started or ended."""
     RUN_COMPLETED = "message", "run {} completed after {}", r"run ([0-9]+) completed after (.*)"
+    RUN_FAILED = "message", "run {} failed after {}", r"run ([0-9]+) failed after (.*)"
     RUN_SKIPS = "message", "{}; what is due meanwhile is skipped"
     RUN_QUEUES = "message", "{}; the next one begins when it ends"
     RUN_REPLACES = "message", "{}, replacing the previous run"

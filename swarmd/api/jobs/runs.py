@@ -75,7 +75,14 @@ def is_failure_hook(task: api.Task) -> bool:
 
 def has_failed(service: api.Service) -> bool:
     """Return whether the last run of a scheduled job failed."""
-    return has_schedule(service) and service.update_status.state == _State.PAUSED
+    if not has_schedule(service):
+        return False
+    status = service.update_status
+    if status.state == _State.PAUSED:
+        return True
+    # A spec change resets the state for Docker's clients, and keeps the message.
+    is_cancelled = UpdateCondition.RUN_CANCELLED.holds(status)
+    return UpdateCondition.RUN_FAILED.holds(status) and not is_cancelled
 
 
 def is_idle(service: api.Service) -> bool:

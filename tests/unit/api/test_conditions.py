@@ -84,10 +84,12 @@ UPDATES = {
     },
     "run 3 failed after 2s: the job was stopped": {
         UpdateCondition.RUN: "3 failed after 2s: the job was stopped",
+        UpdateCondition.RUN_FAILED: "2s: the job was stopped",
         UpdateCondition.RUN_CANCELLED: "2s",
     },
     "run 3 failed after 2s: step 1 completed after 1s": {
-        UpdateCondition.RUN: "3 failed after 2s: step 1 completed after 1s"
+        UpdateCondition.RUN: "3 failed after 2s: step 1 completed after 1s",
+        UpdateCondition.RUN_FAILED: "2s: step 1 completed after 1s",
     },
     "run 3 began; what is due meanwhile is skipped": {
         UpdateCondition.RUN: "3 began; what is due meanwhile is skipped",

@@ -110,7 +110,8 @@ def _add_revision(
     stacks = [pending.read(tx, name, note) for name in sorted(names)]
     for stack in stacks:
         _abandon_canary(tx, stack, old)
-    history = _store_current(tx, old, note)
+    is_abandoned = service_history.is_abandoned(tx, old, new.spec)
+    history = _store_current(tx, old, note, failed=is_abandoned)
     revision = service_history.following(history[-1], new, note)
     if note.cause in ROLLBACKS and not (note.cause == RevisionNote.ROLLBACK and note.restored):
         same = (item.number for item in reversed(history) if revisions.is_same(item.spec, new.spec))
@@ -157,15 +158,16 @@ def record_removal(tx: WriteTx, service: api.Service, note: RevisionNote) -> Non
         pending.service_ids.append(service.id)
 
 
-def _store_current(tx: WriteTx, service: api.Service, note: RevisionNote) -> list[Revision]:
+def _store_current(
+    tx: WriteTx, service: api.Service, note: RevisionNote, *, failed: bool = False
+) -> list[Revision]:
     """Store the revision that a change replaces with its outcome, and return all revisions."""
     history = service_history.read(tx, service)
     current = history[-1]
     if tx.revisions.get(current.id) is None:
         tx.revisions.create(current)
-    if note.cause == RevisionNote.AUTOMATIC_ROLLBACK or service_history.has_failed(
-        tx, service, times.seconds(note.time)
-    ):
+    failed = failed or note.cause == RevisionNote.AUTOMATIC_ROLLBACK
+    if failed or service_history.has_failed(tx, service, times.seconds(note.time)):
         history[-1] = tx.revisions.copy(current.id)
         history[-1].failed = True
         tx.revisions.update(history[-1])

@@ -8,6 +8,7 @@ from swarmd.api import services, tasks
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote
 from swarmd.api.releases import canaries, revisions, verdicts
+from swarmd.api.replicas import releases
 from swarmd.api.replicas.state import State
 from swarmd.api.replicas.summary import Summary
 from swarmd.store import ReadTx, by
@@ -59,6 +60,21 @@ def has_failed(tx: ReadTx, service: api.Service, now: float) -> bool:
         return False
     summary = Summary(facts_of(tx, service, now))
     return summary.state in (State.FAILING, State.FAILED) and not summary.other_releases
+
+
+def is_abandoned(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> bool:
+    """Return whether `spec` replaces a release that was tried, and has never become ready."""
+    if services.is_job(service) or services.rolling_back(service):
+        return False
+    if not unfinished_updates.replaces_tasks(tx, service, spec):
+        return False
+    if not records.can_have(tx, service) or records.is_working(tx, read(tx, service)[-1]):
+        return False
+    own = tx.tasks.find(by.service(service.id))
+    statuses = [task.status for task in own if not releases.is_outdated(task, service)]
+    if any(item.state in (api.TaskState.RUNNING, api.TaskState.COMPLETE) for item in statuses):
+        return False
+    return any(item.state == api.TaskState.STARTING or item.err for item in statuses)
 
 
 def undone_updates(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> Iterator[str]:

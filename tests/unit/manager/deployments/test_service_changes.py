@@ -4,10 +4,17 @@ import pytest
 
 from swarmd import api
 from swarmd.api import conditions, labels, services
+from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import switching
-from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
+from swarmd.api.releases import rollbacks
+from swarmd.api.replicas.summary import Summary
 from tests.unit.manager.control_plane import State
-from tests.unit.manager.deployments.stacks import member, migration, release
+from tests.unit.manager.deployments.stacks import member, migration, release, report
+from tests.unit.manager.history.releases import version_of
+from workers.manager.deployments import program_changes
+from workers.manager.history import service_history
+from workers.manager.states.facts import facts_of
 
 AFTER_DB = {labels.DEPENDS_ON: "db=healthy"}
 
@@ -103,3 +110,41 @@ async def test_crash_that_the_agent_handled_without_a_manager_fails_the_update(p
     conditions.set_local_restarts(status, 1)
     await plane.send(plane.agents["a"], plane.running(plane.service())[0], status)
     assert "update paused" in (await plane.finish(operation)).cause
+
+
+async def start_a_release_that_never_becomes_ready(plane):
+    await plane.run(member("web", 1))
+    usual = plane.behaviour
+    plane.behaviour = lambda task: State.STARTING if version_of(task.spec) == 2 else usual(task)
+    await plane.apply(member("web", 2))
+    await plane.wait(10)
+
+
+async def test_release_that_never_became_ready_is_no_rollback_target(plane):
+    await start_a_release_that_never_becomes_ready(plane)
+    await plane.apply(member("web", 3))
+    await plane.wait(30)
+    service = plane.service()
+    target = rollbacks.choose(service, service_history.read(plane.store.view(), service))
+    assert (1, 1) == (target.number, version_of(service.previous_spec.task))
+
+
+async def test_failed_change_skips_a_release_that_never_became_ready(plane):
+    await start_a_release_that_never_becomes_ready(plane)
+    service, deployment = plane.service(), Deployment()
+    request = StartOperationRequest(
+        service_ids=[service.id], spec_version=service.spec_version.index, spec=member("web", 3)
+    )
+    program_changes.plan(plane.store.view(), request, deployment, plane.clock.now())
+    assert 1 == deployment.checkpoint.revision
+
+
+@pytest.mark.parametrize(
+    ("failure", "expected"), [("exit 1", "failed"), (runs.STOPPED, "scheduled"), ("", "scheduled")]
+)
+async def test_deployment_keeps_the_result_of_the_last_scheduled_run(plane, failure, expected):
+    await plane.run(migration(1), report(1))
+    await plane.change(plane.service("report"), lambda job: runs.end(job, 0, failure))
+    assert Deployment.SUCCEEDED == (await plane.run(migration(1), report(2))).state
+    facts = facts_of(plane.store.view(), plane.service("report"), plane.clock.now())
+    assert expected == Summary(facts).state
