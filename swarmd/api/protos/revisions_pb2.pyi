@@ -235,12 +235,33 @@ class StackRevision(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class ReplicasBeforeEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     NUMBER_FIELD_NUMBER: _builtins.int
     NOTE_FIELD_NUMBER: _builtins.int
     MEMBERS_FIELD_NUMBER: _builtins.int
     CHANGES_FIELD_NUMBER: _builtins.int
     OUTCOME_FIELD_NUMBER: _builtins.int
     AFTER_FAILURE_FIELD_NUMBER: _builtins.int
+    REPLICAS_BEFORE_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     outcome: Global___StackRevision.Outcome.ValueType
     after_failure: _builtins.bool
@@ -259,6 +280,12 @@ class StackRevision(_message.Message):
         changed settings.
         """
 
+    @_builtins.property
+    def replicas_before(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """For each service that this revision has scaled, by name: the replica count that its file
+        declared before. Managers before 0.7.0 neither write nor read it.
+        """
+
     def __init__(
         self,
         *,
@@ -268,10 +295,11 @@ class StackRevision(_message.Message):
         changes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         outcome: Global___StackRevision.Outcome.ValueType = ...,
         after_failure: _builtins.bool = ...,
+        replicas_before: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["note", b"note"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_failure", b"after_failure", "changes", b"changes", "members", b"members", "note", b"note", "number", b"number", "outcome", b"outcome"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_failure", b"after_failure", "changes", b"changes", "members", b"members", "note", b"note", "number", b"number", "outcome", b"outcome", "replicas_before", b"replicas_before"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -110,7 +110,10 @@ def _apply(
     elif member.change == Deployment.RESTART_SERVICE:
         observe(tx, member, _restart(tx, member, service, note, rng))
     else:
-        observe(tx, member, _update(tx, member, spec, note, rng))
+        updated = _update(tx, member, spec, note, rng)
+        observe(tx, member, updated)
+        if service.HasField("deployed_scale"):
+            recording.record_scale(tx, updated, service.deployed_scale.replicas, note)
 
 
 def _restart(
@@ -240,14 +243,17 @@ def restore_stack(
     now, before = times.seconds(note.time), by_name(tx, history.name)
     with recording.batch(tx):
         result = restore.restore_stack(tx, history, target, note, rng, skipped=skipped)
+        for name, service in sorted(by_name(tx, history.name).items()):
+            old, new = (
+                manual_changes.scale_of(item.spec) for item in (before.get(name, service), service)
+            )
+            if new != old:  # this is not a manual change
+                recording.record_scale(tx, _store_scale(tx, service.id, new), old.replicas, note)
     members = [
         Member(name=name, service_id=service_id, change=Deployment.REMOVE)
         for service_id, name in sorted(result.removed.items(), key=lambda item: item[1])
     ]
     for name, service in sorted(by_name(tx, history.name).items()):
-        scale = manual_changes.scale_of(service.spec)
-        if scale != manual_changes.scale_of(before.get(name, service).spec):
-            _store_scale(tx, service.id, scale)  # this is not a manual change
         member = Member(pending=name in skipped)
         observe(tx, member, service)
         if service.id in result.created:

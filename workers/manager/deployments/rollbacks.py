@@ -6,7 +6,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api.lifecycle import switching
+from swarmd.api.lifecycle import manual_changes, switching
 from swarmd.api.protos.deployments_pb2 import (
     Deployment,
 )
@@ -83,7 +83,8 @@ class Rollback:
         if stack_history.has_failed(revision):
             outcome = "failed" if revision.outcome == StackRevision.FAILED else "was interrupted"
             deployment.warnings.append(f"the deployment of revision {revision.number} {outcome}")
-        target = Deployment.Checkpoint(revision=revision.number)
+        replicas = self._replicas_at(history, revision)
+        target = Deployment.Checkpoint(revision=revision.number, replicas=replicas)
         if failed is not None and failed.state != Deployment.ROLLED_BACK:
             target.stopped[:] = failed.checkpoint.stopped
         deployment.restored, before = revision.number, self._services()
@@ -93,6 +94,22 @@ class Rollback:
         restored = (item.spec for item in self._services())
         DataChanges(tx, restored, before, deployment.origin, is_pruned=True).report(deployment)
         outcomes.report_secrets(tx, deployment, revision)
+
+    def _replicas_at(self, history: StackHistory, target: StackRevision) -> dict[str, int]:
+        """Return the earlier replica counts, if later files have changed nothing else.
+
+        The rollback of a release keeps the capacity. So does a service that an operator has scaled.
+        """
+        if target.members != history.revisions[-1].members:
+            return {}
+        counts: dict[str, int] = {}
+        for revision in reversed(history.revisions):
+            if revision.number > target.number:
+                counts.update(revision.replicas_before)
+        for service in self._services():
+            if manual_changes.scale_of(service.spec).replicas != service.deployed_scale.replicas:
+                counts.pop(service.spec.annotations.name, None)
+        return counts
 
     def _end_canaries(self) -> bool:
         """Give each canary the release of the other replicas, and return whether there was one."""

@@ -128,6 +128,23 @@ def _add_revision(
     pending.service_ids.append(new.id)
 
 
+def record_scale(tx: WriteTx, service: api.Service, before: int, note: RevisionNote) -> None:
+    """Record that a file or a rollback has changed the replica count of a stored service."""
+    name, key = stack_history.stack_of(service.spec), service.spec.annotations.name
+    if not name or before == service.deployed_scale.replicas or outdated_managers(tx):
+        return
+    number = service_history.read(tx, service)[-1].number
+    member = StackRevision.Member(service_id=service.id, revision=number)
+    with batch(tx) as pending:
+        stack = pending.read(tx, name, note)
+        last = stack.revisions[-1]
+        if last.note.origin == note.origin and key in last.changes:
+            last.changes[key] += ", replicas"
+        else:
+            stack_history.add_change(stack, key, member, "replicas", note)
+        stack.revisions[-1].replicas_before[key] = before
+
+
 def _abandon_canary(tx: ReadTx, stack: StackHistory, replaced: api.Service) -> None:
     """Keep a later rollback from giving all replicas a release that was never promoted."""
     trials = stack_history.canary_numbers(tx, stack, [replaced])

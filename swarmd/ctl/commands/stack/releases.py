@@ -67,8 +67,9 @@ async def rollback(control: Control, name: str, *, revision: int | None, options
     """Roll back all services of a stack
 
     Services that were added since the revision are removed, and removed ones are created again.
-    Replica counts do not change, and rotated secrets are kept. After a deployment that was
-    rejected or has already been rolled back, nothing changes unless you pass --to.
+    Rotated secrets are kept, and so are replica counts unless nothing else differs. After a
+    deployment that was rejected or has already been rolled back, nothing changes unless you pass
+    --to.
     """
     return await roll_back_stack(control, name, revision or 0, options)
 

@@ -245,3 +245,21 @@ async def test_rollback_after_any_history_runs_a_release_that_worked(plane, seed
         elif deployment.state == Deployment.ROLLED_BACK or rng.random() < 0.4:
             assert Deployment.SUCCEEDED == (await plane.run(**ROLLBACK)).state
             assert [working] * 2 == plane.versions()
+
+
+async def test_rollback_undoes_the_replica_count_of_the_last_file_and_nothing_older(plane):
+    await plane.run(member("db", 1), member("web", 1, replicas=2))
+    await plane.run(member("db", 2), member("web", 1, replicas=2))
+    database = plane.service("db").spec
+    await plane.run(member("db", 2), member("web", 1, replicas=4))
+    for expected in ([1] * 2, [1] * 4):
+        assert Deployment.SUCCEEDED == (await plane.run(action=Deployment.ROLLBACK)).state
+        assert (expected, database) == (plane.versions(), plane.service("db").spec)
+
+
+async def test_rollback_keeps_a_replica_count_that_was_set_after_the_deployment(plane):
+    await plane.run(member("web", 1, replicas=2))
+    await plane.run(member("web", 1, replicas=4))
+    await plane.apply(member("web", 1, replicas=3))
+    await plane.run(action=Deployment.ROLLBACK)
+    assert [1, 1, 1] == plane.versions()
