@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 from supervisor.options import EventListenerPoolConfig
@@ -347,6 +348,10 @@ class Daemon(Supervisor):  # type: ignore[misc]
             if service.spec.annotations.name not in specs
             and supervisor_programs.identify(service.spec.annotations)
         ]
+        if keeps_names and (changed or removed) and self._has_rejected_files():
+            raise SwarmError(
+                "a rollback has undone them; `supervisorctl update` applies them again"
+            )
         # As in an update, the changed groups get processes without a past.
         self._groups.hidden = dict.fromkeys(programs.by_group(changed.values()), math.inf)
         self._groups.update()
@@ -364,6 +369,15 @@ class Daemon(Supervisor):  # type: ignore[misc]
             self._groups.update()
         assert self._source is not None
         return self._describe_fixed(self._source)
+
+    def _has_rejected_files(self) -> bool:
+        """Return whether the stack's last change is a rollback that is newer than every file."""
+        assert self._source is not None
+        since = self.cluster.call(partial(operations.rolled_back_at, stack=self._settings.stack))
+        try:
+            return all(Path(name).stat().st_ctime < since for name in self._source.config.files)
+        except OSError:
+            return False
 
     def drop_dependencies(self) -> None:
         if any(labels.DEPENDS_ON in spec.annotations.labels for spec in self._deployed()):

@@ -9,6 +9,7 @@ from typing import Any
 from supervisor.http import NOT_DONE_YET
 from supervisor.options import NotFound, ProcessException
 from supervisor.rpcinterface import SupervisorNamespaceRPCInterface as Original
+from supervisor.rpcinterface import isRunning, make_allfunc
 from supervisor.states import RUNNING_STATES
 from supervisor.states import ProcessStates as Code
 from supervisor.xmlrpc import Faults, RPCError
@@ -117,13 +118,11 @@ class Interface(Original):  # type: ignore[misc]
             self._end_retries([process])
             self.supervisord.unfinished_stops.discard([process.view.task.id])
             raise RPCError(Faults.NOT_RUNNING, name)
-        self.supervisord.spare_caller(process)
-        change = self.supervisord.request(operations.stop, process)
         client = limits.Channel.current.stops
         client.task_ids.add(process.view.task.id)
         client.pending += 1
         self.supervisord.unfinished_stops.add(client.task_ids)
-        return _deferred(self._confirm(client, _stopped(change, process, name, wait)))
+        return _deferred(self._confirm(client, self._request_stop(process, name, wait)))
 
     def _confirm(
         self, client: ClientStops, stop: Generator[None, None, bool]
@@ -145,8 +144,24 @@ class Interface(Original):  # type: ignore[misc]
 
     @_override()
     def stopAllProcesses(self, wait: bool = True) -> Any:
+        # This is no stop by name, so it is never confirmed, and the next boot undoes it.
+        unfinished = self.supervisord.unfinished_stops
+        unfinished.add(item.view.task.id for item in self.supervisord.programs() if item.is_wanted)
+        unfinished.save(is_last=True)
         self._end_retries(process for _, process in self._getAllProcesses())
-        return super().stopAllProcesses(wait)
+        stop_all = make_allfunc(self._getAllProcesses(), isRunning, self._stop, wait=wait)
+        stop_all.delay = limits.RESPONSE_POLL_SECONDS
+        return stop_all
+
+    def _stop(self, name: str, wait: bool) -> Any:
+        _, process = self._getGroupAndProcess(name)
+        if not isinstance(process, Process):
+            return super().stopProcess(name, wait)
+        return _deferred(self._request_stop(process, name, wait))
+
+    def _request_stop(self, process: Process, name: str, wait: bool) -> Generator[None, None, bool]:
+        self.supervisord.spare_caller(process)
+        return _stopped(self.supervisord.request(operations.stop, process), process, name, wait)
 
     def _end_retries(self, processes: Iterable[Any]) -> None:
         """Stop the replicas that Supervisor skips as not running, but that would start again."""

@@ -1,4 +1,4 @@
-"""Record the stops that a boot undoes, because their `restart` or `update` did not finish.
+"""Record the stops that a boot undoes: `stop all`, and an unfinished `restart` or `update`.
 
 supervisorctl restarts a program with a stop and a separate start, but a stop by name lasts through
 a boot. A client's stops therefore count only once it has received the result of all of them, and

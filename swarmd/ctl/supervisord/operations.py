@@ -11,18 +11,20 @@ from random import SystemRandom
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import labels, supervisor_programs, tasks
+from swarmd.api import labels, supervisor_programs, tasks, times
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import (
     Deployment,
     GetDeploymentRequest,
     StartOperationRequest,
 )
+from swarmd.api.protos.revisions_pb2 import ListStackRevisionsRequest, RevisionNote
 from swarmd.api.releases import deployments
 from swarmd.api.replicas import failures, slots
 from swarmd.api.settings import kinds
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.objects import wrap_rpc_error
+from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import list_all, list_named, list_stack_objects, list_tasks
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.stacks import deploy
@@ -33,6 +35,11 @@ DEPLOY_SETTINGS: Final = deploy.DeploySettings(prune=False, credentials={}, reso
 Selection = Mapping[str, Collection[int]]
 """Slots by service name."""
 _BATCH: Final = 25  # these fit into one transaction
+_ROLLBACKS: Final = (
+    RevisionNote.ROLLBACK,
+    RevisionNote.AUTOMATIC_ROLLBACK,
+    RevisionNote.STACK_ROLLBACK,
+)
 _POLL_SECONDS: Final = 0.02
 
 
@@ -133,6 +140,15 @@ async def preview(control: Control, stack: Stack) -> list[api.ServiceSpec]:
 async def list_specs(control: Control, stack: str) -> dict[str, api.ServiceSpec]:
     members = await list_stack_objects(control, "service", stack)
     return {name: service.spec for name, service in members.items()}
+
+
+async def rolled_back_at(control: Control, stack: str) -> float:
+    """Return the time of the stack's last change if that was a rollback, or else 0."""
+    request = ListStackRevisionsRequest(name=stack)
+    for revision in (await call_releases(control, "ListStackRevisions", request)).revisions[-1:]:
+        if revision.note.cause in _ROLLBACKS:
+            return times.seconds(revision.note.time)
+    return 0.0
 
 
 async def add(control: Control, stack: Stack, *, stopped: bool = False) -> None:

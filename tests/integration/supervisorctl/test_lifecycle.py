@@ -153,6 +153,31 @@ def test_boot_starts_the_programs_of_an_unfinished_restart(site):
     wait(lambda: not record.exists(), "the record's removal")
 
 
+def test_boot_undoes_stop_all(site):
+    site.programs(web=SLEEP, paused=SLEEP)
+    site.deploy()
+    site.ctl("stop paused")
+    site.ctl("stop all")
+    boot(site)
+    site.wait(web="RUNNING", paused="STOPPED")
+
+
+def test_boot_keeps_a_rollback_until_the_files_change(site):
+    for version in (1, 2):
+        site.programs(web=f"{SLEEP}environment=V={version}")
+        site.deploy()
+    site.shell.run("rollback supervisor")
+    boot(site)
+    site.wait(web="RUNNING")
+    assert site.environment("web")["V"] == "1"
+    wait(lambda: "rollback" in site.shell.run("status"), "the warning")
+
+    site.programs(web=f"{SLEEP}environment=V=3")
+    boot(site)
+    site.wait(web="RUNNING")
+    assert site.environment("web")["V"] == "3"
+
+
 def test_exit_with_0_during_startsecs_is_a_problem(site):
     site.programs(web=SLEEP)
     site.deploy()
