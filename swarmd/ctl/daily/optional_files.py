@@ -47,7 +47,10 @@ def warn_about_settings(sources: Sources, stack: str, *, has_files: bool, has_na
         if not has_files and variables.get("COMPOSE_FILE"):
             warn_wrapped("COMPOSE_FILE is ignored: name those files in the command")
         if not has_name and (variables.get("COMPOSE_PROJECT_NAME") or stack) != stack:
-            warn_wrapped(f"COMPOSE_PROJECT_NAME is ignored, and the stack is {stack}: use --name")
+            warn_wrapped(
+                f"COMPOSE_PROJECT_NAME is ignored, and the stack is {stack}: use --name"
+                " to keep the names of the project's volumes"
+            )
 
 
 class Chooser:

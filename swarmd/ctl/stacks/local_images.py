@@ -1,37 +1,23 @@
 """Notice that the tag of an image without a digest has moved in this host's Docker Engine."""
 
-import contextlib
-import os
 from collections.abc import Iterable
-from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 from swarmd import api
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import stopping
 from swarmd.api.runtime import images
-
-_UNIX: Final = "unix://"
-_TIMEOUT_SECONDS: Final = 5
+from swarmd.ctl.stacks import local_engine
 
 
 def find_rebuilt(services: Iterable[api.Service]) -> set[str]:
     """Return the names of the services whose containers here have an older image. This blocks."""
     candidates = list(filter(_follows_tag, services))
-    address = os.environ.get("DOCKER_HOST") or f"{_UNIX}/var/run/docker.sock"
-    if not (
-        candidates and address.startswith(_UNIX) and Path(address.removeprefix(_UNIX)).exists()
-    ):
-        return set()
-    import docker  # noqa: PLC0415 - deferred for startup time
 
-    # A user without access to the engine has not built an image with it either.
-    with (
-        contextlib.suppress(docker.errors.DockerException, OSError),
-        docker.APIClient(address, version="auto", timeout=_TIMEOUT_SECONDS) as client,
-    ):
+    def find(client: Any) -> set[str]:
         return {item.spec.annotations.name for item in candidates if _is_rebuilt(client, item)}
-    return set()
+
+    return local_engine.query(find) if candidates else set()
 
 
 def _follows_tag(service: api.Service) -> bool:

@@ -1,6 +1,7 @@
 """What `deploy` checks and prints for the services that it adds to a stack."""
 
 from collections.abc import Sequence
+from functools import partial
 
 from swarmd import api
 from swarmd.api import nodes
@@ -9,11 +10,13 @@ from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.programs_pb2 import GetTargetsRequest
 from swarmd.api.runtime import images
 from swarmd.api.scheduling.engines import EngineKind
+from swarmd.clock import SystemClock
 from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.resolve import list_named, list_stack_objects
+from swarmd.ctl.client.resolve import list_all, list_named, list_stack_objects
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output import words
+from swarmd.ctl.stacks import new_volumes
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc.lists import if_supported
 
@@ -21,7 +24,7 @@ from swarmd.rpc.lists import if_supported
 async def check(
     control: Control, stack: Stack, members: Sequence[api.Node], *, waits: bool
 ) -> None:
-    """Raise FailedPreconditionError if the command would wait for a node with Docker Engine."""
+    """Raise FailedPreconditionError if a new container has no engine, or its data is ambiguous."""
     existing = await list_stack_objects(control, "service", stack.name)
     containers = [
         name
@@ -38,6 +41,9 @@ async def check(
         if waits:
             raise FailedPreconditionError(problem)
         warn(problem)
+    added = [stack.services[name] for name in containers]
+    for text in await new_volumes.check(added, partial(list_all, control, "node"), SystemClock()):
+        warn(text)
     if await list_named(control, "service", [stack.name]):
         warn(
             f"a separate program is also named {stack.name}, and keeps running. If the"

@@ -10,6 +10,7 @@ from swarmd import api
 from swarmd.api import times
 from tests.support import builders
 from tests.support.docker_engine import (
+    IMAGE,
     DockerEngine,
     container_task,
     make_dependencies,
@@ -71,6 +72,24 @@ async def test_describe_reports_only_named_volumes_outside_stacks(engine: Docker
     description = api.NodeDescription()
     await engine.executor.describe(description)
     assert {"blog_db"} == {volume["Name"] for volume in created} & set(description.volumes)
+
+
+@pytest.mark.parametrize("kind", ["VOLUME", "BIND"])
+async def test_task_is_rejected_while_compose_runs_its_service_on_its_data(engine, tmp_path, kind):
+    source = "wiki_data" if kind == "VOLUME" else str(tmp_path)
+    mounts = [{"type": kind, "source": source, "target": "/data"}]
+    labels = {"com.docker.compose.service": "db", "com.docker.compose.oneoff": "False"}
+    with contextlib.closing(engine.daemon.client()) as client:
+        config = client.create_host_config(binds=[f"{source}:/data"], network_mode="none")
+        other = client.create_container(IMAGE, ["sleep", "600"], labels=labels, host_config=config)
+        client.start(other)
+        try:
+            with pytest.raises(RejectedError, match="docker compose down"):
+                await engine.prepare_task("true", service="db", mounts=mounts)
+            await engine.run_task("true", service="backup", mounts=mounts)
+        finally:
+            client.remove_container(other, force=True)
+    await engine.run_task("true", service="db", mounts=mounts)
 
 
 async def test_overlay_driver_is_not_advertised(engine: DockerEngine) -> None:

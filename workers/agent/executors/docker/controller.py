@@ -20,6 +20,7 @@ from swarmd.state.dns_clients import DnsClients
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import Dependencies
 from workers.agent.executors.docker import (
+    compose_guard,
     container,
     exec_process,
     mounts,
@@ -294,6 +295,7 @@ class DockerController:
         spec = expand_spec(self._task, self._context.node())
         requirements.check(self._task, spec, self._context.features())
         self._config(spec)  # Reject an invalid spec before any side effects.
+        await compose_guard.check(self._engine, self._task)
         if paths := mounts.host_paths(spec, self._dependencies.volumes):
             await self._calls.run(probe, paths)  # A container that waits for one cannot be removed.
         if not (await self._exists() and await self._reuse_container(spec)):

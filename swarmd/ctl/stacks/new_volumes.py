@@ -1,0 +1,88 @@
+"""Check that the containers that `deploy` adds to a cluster can find their existing data."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from typing import Any, Final
+
+from swarmd import api
+from swarmd.api import labels, nodes, volumes
+from swarmd.api.runtime import images
+from swarmd.api.settings import options
+from swarmd.clock import Clock
+from swarmd.ctl.output import words
+from swarmd.ctl.stacks import local_engine
+from swarmd.errors import FailedPreconditionError
+
+_REPORT_SECONDS: Final = 25.0  # An agent lists its volumes every 20 seconds.
+
+
+async def check(
+    specs: Sequence[api.ServiceSpec],
+    list_nodes: Callable[[], Awaitable[Sequence[api.Node]]],
+    clock: Clock,
+) -> list[str]:
+    """Return warnings. Raise FailedPreconditionError if several nodes have a service's volume."""
+    specs = list(filter(_may_miss_its_data, specs))
+    if not specs or len(members := await list_nodes()) < 2:  # noqa: PLR2004
+        return []
+    mounts = [mount for spec in specs for mount in _data_mounts(spec, api.Mount.VOLUME)]
+    local = await asyncio.to_thread(local_engine.query, _list_unmanaged)
+    # An external volume has no labels. Like a local one, it may have been restored a moment ago.
+    expected = {m.source for m in mounts if m.source in local or not m.volume_options.labels}
+    deadline = clock.monotonic() + _REPORT_SECONDS
+    while not all(_hosts(members, name) for name in expected) and clock.monotonic() < deadline:
+        await clock.sleep(1)
+        members = await list_nodes()
+    for name in sorted({mount.source for mount in mounts}):
+        if len(hosts := _hosts(members, name)) > 1:
+            raise FailedPreconditionError(
+                f"the volume {name} exists on {words.listed(hosts)}: remove the outdated copies, or"
+                " give its services a placement constraint such as node.hostname==NAME"
+            )
+    return [
+        *(
+            f"no node reports the volume {name}, so it may start empty"
+            for name in sorted(expected)
+            if not _hosts(members, name)
+        ),
+        *(text for spec in specs for text in _describe_risks(spec)),
+    ]
+
+
+def _may_miss_its_data(spec: api.ServiceSpec) -> bool:
+    """Return whether it is a container with local data, and the scheduler chooses its node."""
+    placement = spec.task.placement
+    is_placed = placement.constraints or placement.max_replicas or not spec.HasField("replicated")
+    is_container = not images.is_host(spec.task.container.image)
+    return is_container and not is_placed and bool(volumes.local_data(spec.task))
+
+
+def _data_mounts(spec: api.ServiceSpec, kind: api.Mount.Type.ValueType) -> list[api.Mount]:
+    data = {name for name in volumes.local_data(spec.task) if "{{" not in name}
+    return [
+        item for item in spec.task.container.mounts if item.type == kind and item.source in data
+    ]
+
+
+def _describe_risks(spec: api.ServiceSpec) -> Iterator[str]:
+    name = spec.annotations.name
+    if paths := [mount.source for mount in _data_mounts(spec, api.Mount.BIND)]:
+        yield (
+            f"{name} starts on any node that has {words.listed(paths)}: to choose the one with its"
+            " data, add a placement constraint such as node.hostname==NAME"
+        )
+    elif not options.of_service(spec).pin:
+        yield (
+            f"if its node is lost or drained, {name} starts on another one without its data:"
+            " for a database, add `x-swarmd: {pin: true}`"
+        )
+
+
+def _hosts(members: Sequence[api.Node], volume: str) -> list[str]:
+    usable = (node.description for node in members if not nodes.is_drained(node))
+    return sorted(item.hostname for item in usable if volume in item.volumes)
+
+
+def _list_unmanaged(client: Any) -> set[str]:
+    listed = client.volumes()["Volumes"] or ()
+    return {item["Name"] for item in listed if labels.STACK not in (item.get("Labels") or ())}
