@@ -19,6 +19,7 @@ HIDDEN: Final = "(hidden)"
 _UNNAMED: Final = frozenset({"task", "container", "annotations", "replicated", "pull_options"})
 """Fields that add nothing to the name of a setting."""
 _ORDERED: Final = frozenset({"command", "args", "test", "preferences", "nameservers", "search"})
+_PROGRAM_NAMES: Final = ("SUPERVISOR_GROUP_NAME=", "SUPERVISOR_PROCESS_NAME=")
 _FREE_TEXT: Final = ("command", "args", "test", "label", "options", "mounts", "setup", "on_failure")
 _IMAGE_LABEL: Final = "com.docker.stack.image"  # repeats the image
 _WELL_KNOWN: Final = "google.protobuf."
@@ -51,7 +52,8 @@ def compare(old: api.ServiceSpec, new: api.ServiceSpec) -> list[Difference]:
     if not any(spec.task.restart.HasField("delay") for spec in (old, new)):
         after.task.restart.ClearField("delay")  # its default depends on the image
         before.task.restart.ClearField("delay")
-    environment = [*old.task.container.env, *new.task.container.env]
+    entries = (*old.task.container.env, *new.task.container.env)
+    environment = [entry for entry in entries if not entry.startswith(_PROGRAM_NAMES)]
     return [_mask(change, environment) for change in _compare_messages("", before, after)]
 
 

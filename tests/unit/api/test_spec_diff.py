@@ -64,3 +64,10 @@ def test_restored_spec_has_the_latest_credentials_of_its_registry(image, expecte
     current = spec({"image": image, "pull_options": {"registry_auth": "new"}})
     restored = revisions.restored_spec(old, api.Service(spec=current))
     assert expected == restored.task.container.pull_options.registry_auth
+
+
+def test_name_of_a_supervisor_program_is_not_hidden_in_its_command():
+    container = {"env": ["SUPERVISOR_GROUP_NAME=migrate", "KEY=s3cret-key"]}
+    old = api.ServiceSpec(task={"container": container})
+    new = api.ServiceSpec(task={"container": container | {"args": ["./migrate", "s3cret-key"]}})
+    assert ["./migrate ***"] == [change.new for change in spec_diff.compare(old, new)]
