@@ -1,6 +1,6 @@
 """Deploy a stack whose files have been read, or show what that would do."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 import click
 
@@ -17,7 +17,7 @@ from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.urls import show_urls
 from swarmd.ctl.stacks import attempts, new_programs
-from swarmd.ctl.stacks.deploy import DeploySettings, network_warnings, obsolete_services, prepare
+from swarmd.ctl.stacks.deploy import DeploySettings, network_warnings, prepare
 from swarmd.ctl.stacks.dry_run import describe_deployment, list_differences
 
 
@@ -67,13 +67,6 @@ async def run(
             control, desired.services.values(), options.timeout_seconds, quiet=options.quiet
         )
     return status
-
-
-def warn_of_obsolete(desired: Stack, existing: Mapping[str, api.Service]) -> None:
-    """Name the services that a deployment without --prune leaves behind."""
-    for service in obsolete_services(desired, existing):
-        name = service.spec.annotations.name
-        warn(printable(f"{name} is no longer in the files: --prune removes it"))
 
 
 async def _print_deploy_warnings(

@@ -19,7 +19,7 @@ from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_labelled, list_stack_objects
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.options import Options
-from swarmd.ctl.stacks import rollout
+from swarmd.ctl.stacks import obsolete, rollout
 from swarmd.ctl.stacks.dry_run import describe_deployment
 from swarmd.ctl.supervisord import detached, local_node, move, operations, unit
 from swarmd.ctl.supervisord.plan import Plan, make_plan
@@ -88,7 +88,7 @@ async def deploy_file(
         for notice in plan.stack.notices:
             warn(printable(notice))
         if not request.prune:
-            rollout.warn_of_obsolete(plan.stack, existing)
+            obsolete.check(plan.stack, existing, refuses_renames=options.is_daily)
         if plan.old:
             lines = await describe_deployment(control, plan.stack, settings)  # the manager's checks
             if not dry_run:

@@ -181,8 +181,18 @@ def test_first_deployment_names_the_command_that_starts_a_node():
         assert "no node yet: run `swarmd start`" in Shell(node, node.root).run("deploy", 1)
 
 
-def test_renamed_service_is_reported_until_it_is_pruned(shell):
+def test_renamed_service_needs_prune(shell):
     shell.run("deploy")
     (shell.directory / "compose.yml").write_text(COMPOSE.replace("web:", "site:"))
+    for flags in ("--dry-run", ""):
+        assert "would run twice" in shell.run(f"deploy {flags}", 1)
+    shell.run("deploy --prune")
+
+
+def test_replaced_service_is_reported_until_it_is_pruned(shell):
+    shell.run("deploy")
+    (shell.directory / "compose.yml").write_text(
+        "services: {site: {image: host, command: sleep 2d}}"
+    )
     for flags, warns in (("--dry-run", True), ("", True), ("--prune", False)):
         assert ("shop_web is no longer in the files" in shell.run(f"deploy {flags}")) == warns

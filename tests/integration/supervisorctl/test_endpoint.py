@@ -243,6 +243,29 @@ def test_finished_scripts_do_not_run_again(site, command):
     assert site.read("runs").split() == ["0", "3"]
 
 
+def test_rollback_undoes_a_change_of_numprocs(site):
+    pool = f"{SLEEP}process_name=%(process_num)s\nnumprocs="
+    site.programs(web=SLEEP, pool=f"{pool}2")
+    site.deploy()
+    site.programs(web=f"{SLEEP}environment=V=2")
+    site.ctl("update")
+    site.wait(web="RUNNING")
+    site.programs(pool=f"{pool}3")
+    site.ctl("update")
+    site.shell.run("rollback supervisor")
+    assert site.environment("web")["V"] == "2"
+    wait(lambda: len(site.states()) == 3, "two processes in the pool")
+
+
+def test_deployment_does_not_run_a_regrouped_program_twice(site):
+    site.programs(web=SLEEP)
+    site.deploy()
+    site.write("group", "[group:site]\nprograms=web\n")
+    assert "would run twice" in site.deploy(status=1)
+    site.deploy("--prune")
+    wait(lambda: len(site.states()) == 1, "a single copy")
+
+
 def test_failed_deployment_keeps_earlier_updates(site):
     site.programs(web=f"{SLEEP}environment=V=1", old=SLEEP)
     site.deploy()

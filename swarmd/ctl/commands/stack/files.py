@@ -28,7 +28,7 @@ from swarmd.ctl.compose.stack import Stack, build_stack
 from swarmd.ctl.compose.yaml_writer import with_absolute_paths, write
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.options import Options, deployment_options
-from swarmd.ctl.stacks import attempts, file_variables, limited, new_programs, rollout
+from swarmd.ctl.stacks import attempts, file_variables, limited, new_programs, obsolete, rollout
 from swarmd.ctl.stacks.deploy import (
     DeploySettings,
 )
@@ -184,7 +184,7 @@ async def deploy(
     desired = await asyncio.to_thread(_read_stack, name, sources, context)
     _warn(*desired.notices, *excluded_node_warnings(desired, members, networks))
     if not prune:
-        rollout.warn_of_obsolete(desired, current)
+        obsolete.check(desired, current, refuses_renames=options.is_daily)
     if options.is_daily:
         await new_programs.check(control, desired, members, waits=not (dry_run or options.detach))
     credentials = await _find_credentials(desired) if with_registry_auth else {}
