@@ -125,7 +125,7 @@ def update(tx: WriteTx, request: api.UpdateServiceRequest, note: RevisionNote) -
     service.meta.version.CopyFrom(request.service_version)
     if rolls_back:
         _roll_back(service)
-        _start_rollback(service, note)
+        _start_rollback(tx, service, note)
     elif canaries.only_scales(old, request.spec):
         canary_rules.scale(service, request.spec)
     elif not unfinished_updates.is_unfinished(tx, old, times.seconds(note.time)):
@@ -194,7 +194,7 @@ def restore(
     # As in any rollback, the lower version shows that dependencies need not be waited for.
     service.spec_version.CopyFrom(version)
     if not services.is_job(service):  # a job starts a new run instead
-        _start_rollback(service, note)
+        _start_rollback(tx, service, note)
     return _finish_update(tx, service, old, note)
 
 
@@ -209,7 +209,7 @@ def resume_rollback(tx: WriteTx, service_id: str, note: RevisionNote) -> bool:
     service = tx.services.copy(service_id)
     if unfinished_updates.is_unfinished(tx, old, times.seconds(note.time)):
         _replace_spec(service, switching.forced(old.spec), keeps_previous=True)
-    _start_rollback(service, note)
+    _start_rollback(tx, service, note)
     _finish_update(tx, service, old, note)
     return True
 
@@ -402,10 +402,12 @@ def _roll_back(service: api.Service) -> None:
     service.ClearField("canary")
 
 
-def _start_rollback(service: api.Service, note: RevisionNote) -> None:
+def _start_rollback(tx: ReadTx, service: api.Service, note: RevisionNote) -> None:
     service.update_status.Clear()
     service.update_status.state = _State.ROLLBACK_STARTED
-    is_automatic = note.cause == RevisionNote.AUTOMATIC_ROLLBACK
+    operation = tx.deployments.get(note.origin.client)
+    undoes_itself = operation is not None and operation.action == operation.DEPLOY
+    is_automatic = undoes_itself or note.cause == RevisionNote.AUTOMATIC_ROLLBACK
     kind = "automatic" if is_automatic else "manually requested"
     service.update_status.message = f"{kind} rollback"
     service.update_status.started_at.CopyFrom(note.time)

@@ -7,6 +7,7 @@ import pytest
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.errors import FailedPreconditionError
+from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, release, with_secret
 from tests.unit.manager.history.releases import client, spec
 
@@ -263,3 +264,17 @@ async def test_rollback_keeps_a_replica_count_that_was_set_after_the_deployment(
     await plane.apply(member("web", 1, replicas=3))
     await plane.run(action=Deployment.ROLLBACK)
     assert [1, 1, 1] == plane.versions()
+
+
+@pytest.mark.parametrize(("kind", "is_automatic"), [("automatic", True), ("manually", False)])
+async def test_status_tells_an_automatic_rollback_from_a_manual_one(plane, kind, is_automatic):
+    await plane.run(member("web", 1))
+    usual = plane.behaviour
+    plane.behaviour = lambda task: (
+        State.STARTING if task.status.state < State.RUNNING else usual(task)
+    )
+    await plane.begin(member("web", 2), rollback_on_failure=is_automatic, timeout_seconds=10)
+    await plane.wait(13)
+    if not is_automatic:
+        await plane.begin(action=Deployment.ROLLBACK)
+    assert plane.service().update_status.message.startswith(kind)
