@@ -8,6 +8,7 @@ from typing import Final
 
 import grpc
 
+from swarmd.api.conditions import NodeCondition
 from swarmd.api.protos.maintenance_pb2 import Holding
 from swarmd.api.replicas import traits
 from swarmd.cli.node_report import NodeReport
@@ -42,13 +43,24 @@ async def _ask(state_dir: StateDir, node_id: str) -> list[Holding] | None:
             return await holdings.read(channel, node_id)
     certificates = NodeCertificates.load(state_dir)
     for remote in peers_file.load(state_dir.remotes):
-        with contextlib.suppress(*_NO_ANSWER):
+        try:
             async with (
                 time_limit(_CALL_SECONDS),
                 dial_manager(remote.addr, certificates) as channel,
             ):
                 return await holdings.read(channel, node_id)
+        except _NO_ANSWER as error:
+            if _is_removal(error):
+                return []  # The cluster has already given up this node's data.
     return None
+
+
+def _is_removal(error: Exception) -> bool:
+    return (
+        isinstance(error, grpc.aio.AioRpcError)
+        and error.code() == grpc.StatusCode.PERMISSION_DENIED
+        and NodeCondition.REMOVED.is_text(error.details() or "")
+    )
 
 
 def _directories(state_dir: StateDir) -> Iterator[Holding]:

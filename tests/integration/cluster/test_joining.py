@@ -13,6 +13,8 @@ import pytest
 
 from swarmd import api
 from swarmd.errors import ExitStatus
+from swarmd.state.artifact_dirs import ArtifactDirs
+from swarmd.state.state_dir import StateDir
 from tests.support.cluster import RealNode, wait
 from tests.support.ports import free_port
 
@@ -196,8 +198,11 @@ def test_removed_node_logs_once_and_can_leave(manager, worker):
     node_id = worker.report["node_id"]
     assert 0 == manager.ctl("node", "remove", "--force", node_id).returncode
     wait(lambda: "was removed" in worker.log, "the removal message")
+    data = ArtifactDirs(StateDir(worker.state_dir)).data / "db/1"
+    data.mkdir(parents=True)
     result = worker.swarmd("leave")
-    assert (0, "") == (result.returncode, result.stderr)
+    assert (0, "", True) == (result.returncode, result.stderr, data.exists())
+    data.rmdir()
     assert f"node {node_id} left cluster" in result.stdout
     assert 1 == worker.log.count(
         "this node was removed from the swarm: run `swarmd leave` to clean up"
