@@ -152,9 +152,12 @@ def test_links_of_a_user_are_not_followed(site):
     os.chown(home, 1234, 1234)
     (home / "link").symlink_to(private)
     (home / "web.sock").symlink_to(private / "web.sock")
-    for name, path in (("a", "link/web.sock"), ("b", "web.sock")):
+    for name, path, reason in (
+        ("a", "link/web.sock", "another user controls"),
+        ("b", "web.sock", "points to another user's directory"),
+    ):
         flags = f"--socket {home / path} --restart-condition none"
-        assert "another user controls" in serve(site, flags, 1, name)
+        assert reason in serve(site, flags, 1, name)
     assert [] == list(private.iterdir())
     serve(site, f"--socket {home}/run/web.sock")
     assert "1 0" == ask(home / "run/web.sock")
