@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.api.lifecycle import dependencies
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.protos.revisions_pb2 import StackHistory, StackRevision
 from swarmd.store import Created, ReadTx, Updated, by
@@ -88,6 +89,8 @@ class OutcomeChecker:
         blamed = {failure.service for failure in deployment.failures}
         known = {item.number: item for item in self._history.revisions}
         checkpoint = known.get(deployment.checkpoint.revision, StackRevision())
+        changed = (tx.services.get(item.service_id) for item in deployment.members if item.change)
+        awaited = dependencies.awaited(filter(None, changed))
         for member in deployment.members:
             service = tx.services.get(member.service_id)
             if service is None or member.stopped:  # only another client can have started it
@@ -95,8 +98,8 @@ class OutcomeChecker:
             wanted = list(filter(model.is_desired, tx.tasks.find(by.service(service.id))))
             entry = StackRevision.Member(service_id=service.id, revision=member.revision)
             if not member.change and checkpoint.members.get(member.name) == entry:
-                coverage.evaluate("hotfix")
-                if member.name in blamed and any(_is_down(tx, task) for task in wanted):
+                applies = coverage.applies("hotfix", {"awaited": member.name in awaited})
+                if applies and member.name in blamed and any(_is_down(tx, task) for task in wanted):
                     yield "hotfix", f"unchanged {member.name} on a down node fails a deployment"
             elif member.change and deployment.state in (Deployment.FAILED, Deployment.CANCELLED):
                 self._expect_halt(deployment, service, wanted)
