@@ -572,7 +572,7 @@ def rollback_that_silently_restores_a_secret(patch):
     patch.setattr(secret_rotation, "describe", lambda *_: [])
 
 
-@caught_by("hotfix", "deployments", "node-crash", "partition", seed=108, services=1)
+@caught_by("hotfix", "deployments", "partition", seed=136, nodes=2, services=1)
 def deployment_that_waits_for_an_unrelated_host(patch):
     patch.setattr(excuses, "is_bystander", lambda deployment, member: False)
 

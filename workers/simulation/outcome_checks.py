@@ -89,8 +89,12 @@ class OutcomeChecker:
         blamed = {failure.service for failure in deployment.failures}
         known = {item.number: item for item in self._history.revisions}
         checkpoint = known.get(deployment.checkpoint.revision, StackRevision())
-        changed = (tx.services.get(item.service_id) for item in deployment.members if item.change)
-        awaited = dependencies.awaited(filter(None, changed))
+        changed = {member.name for member in deployment.members if member.change}
+        awaited = dependencies.awaited(  # A rollback may already have removed these services.
+            api.Service(spec=spec)
+            for spec in self._requests[deployment.id].specs
+            if spec.annotations.name in changed
+        )
         for member in deployment.members:
             service = tx.services.get(member.service_id)
             if service is None or member.stopped:  # only another client can have started it
