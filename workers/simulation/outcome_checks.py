@@ -34,6 +34,7 @@ class OutcomeChecker:
         self._halted: dict[str, _Halted] = {}
         self._allowed: set[tuple[str, bytes]] = set()  # the specs that a node could have started
         self._history = StackHistory()
+        self._down_at_start: set[str] = set()  # the IDs of services, for the last deployment
 
     def check(self, tx: ReadTx, events: Sequence[Any]) -> Violations:
         """Check the events of one change, which `tx` already includes."""
@@ -51,7 +52,7 @@ class OutcomeChecker:
                 yield from _check_history(event.old, item)
             elif isinstance(item, Deployment):
                 if isinstance(event, Created):
-                    yield from self._check_start(item)
+                    yield from self._check_start(tx, item)
                 elif item.action == Deployment.DEPLOY and event.old.state == Deployment.RUNNING:
                     yield from self._check_failure(tx, item)
                 if item.restored:
@@ -77,7 +78,10 @@ class OutcomeChecker:
             if task.spec.container == halted.spec.task.container:
                 yield "stays-failed", f"{describe_task(task)} runs the spec of a failed deployment"
 
-    def _check_start(self, deployment: Deployment) -> Violations:
+    def _check_start(self, tx: ReadTx, deployment: Deployment) -> Violations:
+        if deployment.action == Deployment.DEPLOY:
+            wanted = filter(model.is_desired, tx.tasks.find())
+            self._down_at_start = {task.service_id for task in wanted if _is_down(tx, task)}
         request, rejected_at, self.rejected_at = self._requests[deployment.id], self.rejected_at, 0
         is_plain = request.action == Deployment.ROLLBACK and not request.revision
         if is_plain and rejected_at and rejected_at == self._working:
@@ -102,7 +106,13 @@ class OutcomeChecker:
             wanted = list(filter(model.is_desired, tx.tasks.find(by.service(service.id))))
             entry = StackRevision.Member(service_id=service.id, revision=member.revision)
             if not member.change and checkpoint.members.get(member.name) == entry:
-                applies = coverage.applies("hotfix", {"awaited": member.name in awaited})
+                applies = coverage.applies(
+                    "hotfix",
+                    {
+                        "awaited": member.name in awaited,
+                        "was up": service.id not in self._down_at_start,
+                    },
+                )
                 if applies and member.name in blamed and any(_is_down(tx, task) for task in wanted):
                     yield "hotfix", f"unchanged {member.name} on a down node fails a deployment"
             elif member.change and deployment.state in (Deployment.FAILED, Deployment.CANCELLED):
