@@ -239,7 +239,8 @@ def _restore(
         )
         # Tasks are compared by version, and an earlier service of this name had its own versions.
         is_own = revision.service_id == service.id
-        version = revision.spec_version if is_own else service.meta.version
+        unused = api.Version(index=services.next_spec_version(service))
+        version = revision.spec_version if is_own else unused
         service_writes.restore(tx, service.id, spec, version, note)
         return True
     spec = _with_state(_released(service.spec, service), target)

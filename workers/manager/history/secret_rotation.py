@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, tasks
+from swarmd.api import labels, services, tasks
 from swarmd.api.protos.revisions_pb2 import GetSecretMatchResponse, Revision, StackHistory
 from swarmd.api.releases import payload_versions
 from swarmd.api.runtime import secret_env
@@ -58,7 +58,7 @@ def keep(tx: ReadTx, revision: Revision, current: Secrets) -> Revision:
         task.spec_version == revision.spec_version and task.spec.container.secrets != references
         for task in filter(tasks.is_wanted, tx.tasks.find(by.service(service.id)))
     ):
-        result.spec_version.CopyFrom(service.meta.version)
+        result.spec_version.index = services.next_spec_version(service)
     return result
 
 

@@ -278,3 +278,12 @@ async def test_status_tells_an_automatic_rollback_from_a_manual_one(plane, kind,
     if not is_automatic:
         await plane.begin(action=Deployment.ROLLBACK)
     assert plane.service().update_status.message.startswith(kind)
+
+
+async def test_rollback_to_an_earlier_service_of_the_same_name_gets_an_unused_version(plane):
+    await plane.run(member("db", 1), member("web", 1))
+    await plane.run(member("db", 1), prune=True)
+    await plane.run(member("db", 1), stopping.stopped(member("web", 2)))
+    await plane.run(member("db", 1), member("web", 2))
+    result = await plane.run(action=Deployment.ROLLBACK, revision=1)
+    assert (Deployment.SUCCEEDED, [1]) == (result.state, plane.versions())
