@@ -133,7 +133,8 @@ def update(tx: WriteTx, request: api.UpdateServiceRequest, note: RevisionNote) -
         _replace_spec(service, request.spec, keeps_previous=keeps_previous)
         _force_update_for_options(service, old)
     elif unfinished_updates.replaces_tasks(tx, old, request.spec):
-        _replace_spec(service, request.spec, keeps_previous=_keeps_target(tx, old, request.spec))
+        keeps_previous = _keeps_target(tx, old, request.spec, times.seconds(note.time))
+        _replace_spec(service, request.spec, keeps_previous=keeps_previous)
         _force_update_for_options(service, old)
     else:
         _amend_spec(service, request.spec)
@@ -371,7 +372,7 @@ def _scale_previous_spec(service: api.Service, spec: api.ServiceSpec) -> None:
         service.previous_spec.CopyFrom(revisions.with_scale_of(service.previous_spec, new))
 
 
-def _keeps_target(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> bool:
+def _keeps_target(tx: ReadTx, service: api.Service, spec: api.ServiceSpec, now: float) -> bool:
     """Return whether a change during an unfinished update leaves the rollback target alone.
 
     A spec whose update is paused, has not begun or has no ready task never becomes the target, nor
@@ -382,7 +383,7 @@ def _keeps_target(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> bo
     if revisions.is_same(service.spec, spec):
         return True
     is_proven = services.update_in_progress(service) or canaries.is_active(service)
-    is_proven = is_proven and not service_history.is_abandoned(tx, service, spec)
+    is_proven = is_proven and not service_history.is_abandoned(tx, service, spec, now)
     return not is_proven and not revisions.is_same(service.previous_spec, spec)
 
 

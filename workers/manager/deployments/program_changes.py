@@ -50,7 +50,7 @@ def _take_checkpoint(
 ) -> None:
     """Choose the last revision that has not failed and can run. There may be none."""
     history, changed = service_history.read(tx, service), api.Service(spec=spec)
-    is_abandoned = service_history.is_abandoned(tx, service, spec)
+    is_abandoned = service_history.is_abandoned(tx, service, spec, now)
     if is_abandoned or service_history.has_failed(tx, service, now):
         history.pop()
     usable = (

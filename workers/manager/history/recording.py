@@ -110,7 +110,7 @@ def _add_revision(
     stacks = [pending.read(tx, name, note) for name in sorted(names)]
     for stack in stacks:
         _abandon_canary(tx, stack, old)
-    is_abandoned = service_history.is_abandoned(tx, old, new.spec)
+    is_abandoned = service_history.is_abandoned(tx, old, new.spec, times.seconds(note.time))
     history = _store_current(tx, old, note, failed=is_abandoned)
     revision = service_history.following(history[-1], new, note)
     if note.cause in ROLLBACKS and not (note.cause == RevisionNote.ROLLBACK and note.restored):

@@ -17,6 +17,7 @@ from workers.manager.placement import unfinished_updates
 from workers.manager.states.facts import facts_of
 
 _PAUSED: Final = api.UpdateStatus.UpdateState.PAUSED
+_START_SECONDS: Final = 2.0  # A script's next update can arrive before any task could be ready.
 _MAX_CHANGES: Final = 20
 _MAX_NAME_CHARS: Final = 100
 
@@ -62,19 +63,23 @@ def has_failed(tx: ReadTx, service: api.Service, now: float) -> bool:
     return summary.state in (State.FAILING, State.FAILED) and not summary.other_releases
 
 
-def is_abandoned(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> bool:
-    """Return whether `spec` replaces a release that was tried, and has never become ready."""
-    if services.is_job(service) or services.rolling_back(service):
+def is_abandoned(tx: ReadTx, service: api.Service, spec: api.ServiceSpec, now: float) -> bool:
+    """Return whether `spec` replaces a release that never became ready, unlike an earlier one."""
+    record = tx.records.get(service.id)
+    if record is None or not record.working_revision or services.is_job(service):
         return False
-    if not unfinished_updates.replaces_tasks(tx, service, spec):
-        return False
-    if not records.can_have(tx, service) or records.is_working(tx, read(tx, service)[-1]):
+    if services.rolling_back(service) or records.is_working(tx, read(tx, service)[-1]):
         return False
     own = tx.tasks.find(by.service(service.id))
-    statuses = [task.status for task in own if not releases.is_outdated(task, service)]
-    if any(item.state in (api.TaskState.RUNNING, api.TaskState.COMPLETE) for item in statuses):
+    new = [task for task in own if not releases.is_outdated(task, service)]
+    if any(tasks.is_running(task) or tasks.has_completed(task) for task in new):
         return False
-    return any(item.state == api.TaskState.STARTING or item.err for item in statuses)
+    was_tried = any(
+        (task.status.state == api.TaskState.STARTING or task.status.err)
+        and now - tasks.created(task) >= _START_SECONDS
+        for task in new
+    )
+    return was_tried and unfinished_updates.replaces_tasks(tx, service, spec)
 
 
 def undone_updates(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> Iterator[str]:
