@@ -238,6 +238,7 @@ def test_galaxyctl(server):
     assert "supervisord has terminated" in server.check(f"{ctl} stop")
     assert server.check(pids) == ""
     server.check(f"{ctl} start")  # this runs the real supervisord, so the stack must not start
+    server.wait("[ $(pgrep -cfx '/bin/sleep 2d') = 2 ]", 60)
     status, output = server.run("swarmd start galaxy")
     assert (status, "supervisord (pid" in output) == (1, True)
     assert len(server.check(pids).split()) == 2
