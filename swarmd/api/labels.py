@@ -5,6 +5,9 @@ from typing import Final
 STACK: Final = "com.docker.stack.namespace"
 """Docker's label on every object of a stack: the stack name."""
 
+STACK_IMAGE: Final = "com.docker.stack.image"
+"""Docker's label on a service of a stack: the image as its file names it."""
+
 STOPPED: Final = "swarmd.stopped"
 """On a stopped service: the values that starting it restores."""
 
@@ -13,6 +16,12 @@ STARTED_BY: Final = "swarmd.started-by"
 
 ENV_FILE_NAMES: Final = "swarmd.env-file-names"
 """On such a service: the comma-separated names of the variables that `--env-file` has set."""
+
+FILES_NODE: Final = "swarmd.files-node"
+"""On a service: the ID of the node on which its first deployment found its bind mounts."""
+
+REPLACED_IMAGES: Final = "swarmd.replaced-images"
+"""On a service: the comma-separated short IDs of the local builds that deployments replaced."""
 
 ONE_OFF: Final = "swarmd.one-off"
 """Task label: the ID of the service that a task of `swarmctl exec --one-off` is based on."""
@@ -44,6 +53,7 @@ DOMAINS: Final = "swarmd.domains"
 DOMAIN_CERTIFICATE: Final = "swarmd.domain-certificate"
 """On a service: the name of the first version of the secret with its domains' certificate."""
 
+PIN: Final = "swarmd.pin"
 DATA_NAME: Final = "swarmd.data-name"
 DEPENDS_ON: Final = "swarmd.depends-on"
 """On a service: its start-order dependencies, such as `db=healthy,migrate=completed`."""

@@ -13,6 +13,7 @@ from google.protobuf.message import Message
 
 from swarmd import api, masking
 from swarmd.api import defaults, times
+from swarmd.api.labels import STACK_IMAGE
 from swarmd.api.settings import options
 
 HIDDEN: Final = "(hidden)"
@@ -21,7 +22,6 @@ _UNNAMED: Final = frozenset({"task", "container", "annotations", "replicated", "
 _ORDERED: Final = frozenset({"command", "args", "test", "preferences", "nameservers", "search"})
 _PROGRAM_NAMES: Final = ("SUPERVISOR_GROUP_NAME=", "SUPERVISOR_PROCESS_NAME=")
 _FREE_TEXT: Final = ("command", "args", "test", "label", "options", "mounts", "setup", "on_failure")
-_IMAGE_LABEL: Final = "com.docker.stack.image"  # repeats the image
 _WELL_KNOWN: Final = "google.protobuf."
 
 
@@ -129,7 +129,7 @@ def _compare_labels(
     for change in _compare_maps("container label" if of_container else "label", old, new):
         if option := options.BY_LABEL.get(change.key):
             yield change._replace(setting=option.name, key="")
-        elif change.key != _IMAGE_LABEL:
+        elif change.key != STACK_IMAGE:  # it repeats the image
             yield change
 
 

@@ -344,6 +344,15 @@ RULES: Final[tuple[Rule, ...]] = (
         State.STARTING,
         cause=Cause.PORT_PENDING,
     ),
+    Rule(
+        "It runs without the named volume that it has left on a failed node",
+        lambda r: r.is_serving and TaskLabel.LEFT_DATA.is_set(r.task),
+        State.UNHEALTHY,
+        lambda r: (
+            f"{TaskLabel.LEFT_DATA.read(r.task)}: to return, add a constraint for that node; to"
+            f" continue without the data, run `swarmd restart {r.task.service_annotations.name}`"
+        ),
+    ),
     Rule("It is running", lambda r: r.is_serving, State.RUNNING, lambda r: r.status.err),
     Rule(
         "It needs a network feature that the cluster lacks",

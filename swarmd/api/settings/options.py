@@ -142,7 +142,7 @@ class ServiceOptions:
     """The typed options of a service or task."""
 
     pin: bool = _option(
-        "swarmd.pin",
+        labels.PIN,
         option_types.BOOLEAN,
         Scope.SERVICE,
         "Keep each replica on its first node, even while that node is down",

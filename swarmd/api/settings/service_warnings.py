@@ -24,7 +24,15 @@ _NETWORK_OPTIONS: Final = (
     _MTU,
     "com.docker.network.driver.overlay.vxlanid_list",
 )
-_OWN_LABELS: Final = frozenset({labels.STOPPED, labels.STARTED_BY, labels.ENV_FILE_NAMES})
+_OWN_LABELS: Final = frozenset(
+    {
+        labels.STOPPED,
+        labels.STARTED_BY,
+        labels.ENV_FILE_NAMES,
+        labels.FILES_NODE,
+        labels.REPLACED_IMAGES,
+    }
+)
 
 
 def of_spec(spec: api.ServiceSpec) -> list[str]:

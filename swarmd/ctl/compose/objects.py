@@ -12,7 +12,6 @@ from swarmd.api.runtime.env_files import DOTENV_NAME
 from swarmd.ctl.compose.errors import ComposeError, KeyPath
 from swarmd.ctl.compose.project import LoadContext, Project
 
-IMAGE_LABEL: Final = "com.docker.stack.image"
 LOCAL_NETWORKS: Final = frozenset({"host", "bridge", "none"})
 """Networks that are local to each node."""
 PREDEFINED: Final = LOCAL_NETWORKS | {"default"}

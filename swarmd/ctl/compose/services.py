@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import times
+from swarmd.api.labels import STACK_IMAGE
 from swarmd.api.networking import domains, listening, routing_mesh
 from swarmd.api.networks import NODES
 from swarmd.api.releases.artifact_sources import is_inner_directory, normalize_inner_directory
@@ -22,7 +23,6 @@ from swarmd.ctl.compose import artifacts, service_options
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.mounts import absolute_path, build_mounts
 from swarmd.ctl.compose.objects import (
-    IMAGE_LABEL,
     LOCAL_NETWORKS,
     accepts_host_processes,
     full_name,
@@ -74,7 +74,7 @@ def service_spec(
     spec = api.ServiceSpec()
     spec.annotations.name = _validate_name(f"{stack}_{name}", key_path)
     spec.annotations.labels.update(stack_labels(stack, deploy.get("labels")))
-    spec.annotations.labels[IMAGE_LABEL] = image
+    spec.annotations.labels[STACK_IMAGE] = image
     _set_mode(spec, deploy, (*key_path, "deploy"))
     container = spec.task.container
     container.labels.update(stack_labels(stack, service.get("labels")))

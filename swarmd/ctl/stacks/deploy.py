@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from swarmd import api
 from swarmd.api import grants, networks
-from swarmd.api.labels import VERSION_OF
+from swarmd.api.labels import FILES_NODE, REPLACED_IMAGES, STACK_IMAGE, VERSION_OF
 from swarmd.api.lifecycle import manual_changes
 from swarmd.api.networking import domains
 from swarmd.api.protos.access_pb2 import Grant
@@ -30,7 +30,7 @@ from swarmd.ctl.client.image_digests import keep_digest, pin_images
 from swarmd.ctl.client.objects import ConflictError, Reporter, call_for_kind, wrap_rpc_error
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import display_name, list_all, list_named, list_stack_objects
-from swarmd.ctl.compose.objects import IMAGE_LABEL, LOCAL_NETWORKS
+from swarmd.ctl.compose.objects import LOCAL_NETWORKS
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.stacks import local_images
@@ -272,7 +272,7 @@ async def resolve_specs(
     current_specs = {name: service.spec for name, service in existing.items()}
     changes = [(spec, current_specs.get(name)) for name, spec in desired.items()]
     await pin_artifacts(control, changes, upload=upload)
-    changed, rebuilt = set[str](), set[str]()
+    changed, rebuilt = set[str](), dict[str, str]()
     if settings.resolve_image != "changed":
         rebuilt = await asyncio.to_thread(local_images.find_rebuilt, existing.values())
     for name, spec in desired.items():
@@ -284,6 +284,8 @@ async def resolve_specs(
         if (current := existing.get(name)) is None:
             continue
         has_new_image = name in rebuilt and spec.task.container.image == stored.task.container.image
+        if has_new_image:
+            spec.annotations.labels[REPLACED_IMAGES] = rebuilt[name]
         if has_new_image or stack.restarted_with[name] & changed:
             spec.task.force_update += 1
         if current.spec != manual_changes.keep(spec, current):
@@ -317,7 +319,7 @@ async def _pin_images(
     for name, spec in desired.items():
         current = existing[name].spec if name in existing else None
         is_unchanged = current is not None and (
-            current.annotations.labels.get(IMAGE_LABEL) == spec.annotations.labels.get(IMAGE_LABEL)
+            current.annotations.labels.get(STACK_IMAGE) == spec.annotations.labels.get(STACK_IMAGE)
         )
         if policy == "always" or (policy == "changed" and not is_unchanged):
             to_resolve.append((spec, current))
@@ -329,7 +331,7 @@ async def _pin_images(
 def desired_spec(
     spec: api.ServiceSpec, current: api.Service | None, credentials: str
 ) -> api.ServiceSpec:
-    """Copy the spec, adding the force-update counter and credentials, which Compose files lack."""
+    """Copy the spec, adding the counter, labels and credentials that Compose files lack."""
     desired = api.ServiceSpec()
     desired.CopyFrom(spec)
     confinement.mark(desired)
@@ -338,6 +340,10 @@ def desired_spec(
     if current is not None:
         secret_env.keep_formats(desired, current.spec)
         desired.task.force_update = current.spec.task.force_update
+        has_same_image = desired.task.container.image == current.spec.task.container.image
+        for key in (FILES_NODE, REPLACED_IMAGES) if has_same_image else (FILES_NODE,):
+            if key in current.spec.annotations.labels:
+                desired.annotations.labels[key] = current.spec.annotations.labels[key]
         if current.spec.task.container.HasField("pull_options"):
             old = current.spec.task.container.pull_options
             desired.task.container.pull_options.CopyFrom(old)

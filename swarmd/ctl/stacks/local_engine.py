@@ -4,14 +4,15 @@ import contextlib
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
+_T = TypeVar("_T")
 _UNIX: Final = "unix://"
 _TIMEOUT_SECONDS: Final = 5
 
 
-def query(find: Callable[[Any], set[str]]) -> set[str]:
-    """Return the names that `find` selects with a client, or none without an engine. Blocks."""
+def query(find: Callable[[Any], set[_T]]) -> set[_T]:
+    """Return the items that `find` selects with a client, or none without an engine. Blocks."""
     address = os.environ.get("DOCKER_HOST") or f"{_UNIX}/var/run/docker.sock"
     if not (address.startswith(_UNIX) and Path(address.removeprefix(_UNIX)).exists()):
         return set()

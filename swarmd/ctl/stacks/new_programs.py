@@ -42,13 +42,23 @@ async def check(
             raise FailedPreconditionError(problem)
         warn(problem)
     added = [stack.services[name] for name in containers]
-    for text in await new_volumes.check(added, partial(list_all, control, "node"), SystemClock()):
+    node_id = await _find_local_node(control) if added else ""
+    list_nodes = partial(list_all, control, "node")
+    for text in await new_volumes.check(added, list_nodes, SystemClock(), node_id):
         warn(text)
     if await list_named(control, "service", [stack.name]):
         warn(
             f"a separate program is also named {stack.name}, and keeps running. If the"
             f" stack replaces it, run `swarmd rm service/{stack.name}`"
         )
+
+
+async def _find_local_node(control: Control) -> str:
+    """Return the ID of the node on the client's host, or "" for a remote client."""
+    if control.settings.hosts:
+        return ""
+    node = await if_supported(control.programs.GetTargets(GetTargetsRequest()))
+    return node.node_id if node else ""
 
 
 def _may_run_containers(node: api.Node) -> bool:

@@ -1,10 +1,11 @@
 """Check that the containers that `deploy` adds to a cluster can find their existing data."""
 
 import asyncio
+import os
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Any, Final
 
-from swarmd import api
+from swarmd import api, docker_objects
 from swarmd.api import labels, nodes, volumes
 from swarmd.api.runtime import images
 from swarmd.api.settings import options
@@ -20,11 +21,18 @@ async def check(
     specs: Sequence[api.ServiceSpec],
     list_nodes: Callable[[], Awaitable[Sequence[api.Node]]],
     clock: Clock,
+    local_node_id: str = "",
 ) -> list[str]:
-    """Return warnings. Raise FailedPreconditionError if several nodes have a service's volume."""
+    """Label the specs whose bind mounts are on the client's node, and return warnings.
+
+    Raise FailedPreconditionError if several nodes have a service's volume.
+    """
     specs = list(filter(_may_miss_its_data, specs))
     if not specs or len(members := await list_nodes()) < 2:  # noqa: PLR2004
         return []
+    for spec in specs:
+        if local_node_id and spec.replicated.replicas <= 1 and _has_paths_here(spec):
+            spec.annotations.labels[labels.FILES_NODE] = local_node_id
     mounts = [mount for spec in specs for mount in _data_mounts(spec, api.Mount.VOLUME)]
     local = await asyncio.to_thread(local_engine.query, _list_unmanaged)
     # An external volume has no labels. Like a local one, it may have been restored a moment ago.
@@ -64,14 +72,21 @@ def _data_mounts(spec: api.ServiceSpec, kind: api.Mount.Type.ValueType) -> list[
     ]
 
 
+def _has_paths_here(spec: api.ServiceSpec) -> bool:
+    """Return whether the service writes to a bind mount, and this host has all of their paths."""
+    paths = (item.source for item in spec.task.container.mounts if item.type == api.Mount.BIND)
+    return bool(_data_mounts(spec, api.Mount.BIND)) and all(map(os.path.exists, paths))
+
+
 def _describe_risks(spec: api.ServiceSpec) -> Iterator[str]:
     name = spec.annotations.name
-    if paths := [mount.source for mount in _data_mounts(spec, api.Mount.BIND)]:
+    paths = [mount.source for mount in _data_mounts(spec, api.Mount.BIND)]
+    if paths and labels.FILES_NODE not in spec.annotations.labels:
         yield (
             f"{name} starts on any node that has {words.listed(paths)}: to choose the one with its"
             " data, add a placement constraint such as node.hostname==NAME"
         )
-    elif not options.of_service(spec).pin:
+    elif labels.PIN not in spec.annotations.labels and not options.of_service(spec).pin:
         yield (
             f"if its node is lost or drained, {name} starts on another one without its data:"
             " for a database, add `x-swarmd: {pin: true}`"
@@ -84,5 +99,4 @@ def _hosts(members: Sequence[api.Node], volume: str) -> list[str]:
 
 
 def _list_unmanaged(client: Any) -> set[str]:
-    listed = client.volumes()["Volumes"] or ()
-    return {item["Name"] for item in listed if labels.STACK not in (item.get("Labels") or ())}
+    return set(docker_objects.unmanaged_volumes(client.volumes()["Volumes"] or ()))

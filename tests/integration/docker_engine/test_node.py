@@ -223,5 +223,11 @@ def test_deployment_notices_a_local_image_that_was_built_again(node, dockerd, tm
     )
     build(1)
     assert [(False, "1"), (True, "1")] == [deploy(), deploy()]
-    build(2)
-    assert [(False, "2"), (True, "2")] == [deploy(), deploy()]
+    with dockerd.client() as client:
+        first = client.inspect_image("127.0.0.1:1/app")["Id"]
+        build(2)
+        assert [(False, "2"), (True, "2")] == [deploy(), deploy()]
+        client.tag(first, "127.0.0.1:1/app")  # as on a node that did not get the new build
+    restart = node.swarmd("restart", "built_app")
+    assert (1, True) == (restart.returncode, "has replaced this node's build" in restart.stderr)
+    assert (False, "1") == deploy()

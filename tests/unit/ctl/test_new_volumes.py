@@ -29,12 +29,12 @@ class Cluster:
         ]
 
     async def check(self, mount, pin="true", **placement):
-        spec = api.ServiceSpec(
-            annotations={"name": "db", "labels": {"swarmd.pin": pin}},
+        self.spec = api.ServiceSpec(
+            annotations={"name": "db", "labels": {"swarmd.pin": pin} if pin else {}},
             task={"container": {"image": "postgres", "mounts": [mount]}, "placement": placement},
             replicated={"replicas": 1},
         )
-        return await new_volumes.check([spec], self.list_nodes, self)
+        return await new_volumes.check([self.spec], self.list_nodes, self, "a")
 
 
 @pytest.mark.parametrize(("mount", "seconds"), [(EXTERNAL, 15), (OWN, 0)])
@@ -53,7 +53,7 @@ async def test_volume_on_two_nodes_needs_a_constraint():
     ("mount", "pin", "text"),
     [
         (EXTERNAL, "true", "no node reports the volume data"),
-        (OWN, "false", "pin: true"),
+        (OWN, "", "pin: true"),
         ({"type": "BIND", "source": "/srv/db"}, "true", "any node that has /srv/db"),
     ],
 )
@@ -61,3 +61,9 @@ async def test_risk_to_data_is_named_only_on_several_nodes(mount, pin, text):
     (warning,) = await Cluster(a=999, b=999).check(mount, pin)
     assert text in warning
     assert [] == await Cluster(a=999).check(mount, pin)
+
+
+async def test_bind_mount_on_this_host_selects_its_node(tmp_path):
+    cluster = Cluster(a=999, b=999)
+    assert [] == await cluster.check({"type": "BIND", "source": str(tmp_path)})
+    assert cluster.spec.annotations.labels["swarmd.files-node"] == "a"

@@ -272,6 +272,13 @@ CASES = {
     ),
     "does not listen yet": Case(web(), [up(err=NOT_YET)], f"starting: {NOT_YET}"),
     "stopped listening": Case(web(), [up(err=CLOSED)], f"unreachable: {CLOSED}", "failed"),
+    "volume stays behind": Case(
+        web(),
+        [up(marks={"left-data": "it stays"})],
+        "unhealthy: it stays: to return, add a constraint for that node; "
+        "to continue without the data, run `swarmd restart web`",
+        "converged",
+    ),
     "temporary directory is full": Case(web(), [up(err=FULL)], f"unhealthy: {FULL}", "converged"),
     "withdrawn": Case(
         web(),

@@ -211,10 +211,12 @@ OPTIONS: Final[Mapping[str, Rule]] = {
 
 LABELS: Final[Mapping[str, Rule]] = {
     labels.STACK: rules.check_stack_label,
-    "com.docker.stack.image": allow,
+    labels.STACK_IMAGE: allow,
     labels.STOPPED: allow,
     labels.STARTED_BY: allow,  # it prevents mistakes, and grants nothing
     labels.ENV_FILE_NAMES: allow,
+    labels.FILES_NODE: allow,  # constraints take precedence
+    labels.REPLACED_IMAGES: allow,
     labels.CRONJOB: allow,
     labels.VERSION_OF: allow,  # `specs` checks it with the name
     labels.ONE_OFF: AdminOnly(),

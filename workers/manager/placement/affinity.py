@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import nodes, services, tasks, volumes
+from swarmd.api import labels, nodes, services, tasks, volumes
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.jobs import runs
 from swarmd.api.protos.pins_pb2 import Pin
@@ -87,7 +87,7 @@ def recall(tx: ReadTx, task: api.Task) -> None:
 
 
 def _volume_node(tx: ReadTx, task: api.Task) -> str:
-    """Return the one node that has the task's volumes, if it can go there.
+    """Return the one node that has the task's volumes or bind mounts, if it can go there.
 
     Of a removed service, only the same replica counts, because each may have had its own data.
     The engines' reports count only for volumes that no service has used yet.
@@ -100,6 +100,8 @@ def _volume_node(tx: ReadTx, task: api.Task) -> str:
     }
     if names and not (pins or tx.pins.has(by.service(task.service_id))):
         node_ids = {n.id for n in tx.nodes.find() if not names.isdisjoint(n.description.volumes)}
+    if not node_ids and task.slot == 1:
+        node_ids = {task.service_annotations.labels.get(labels.FILES_NODE, "")}
     node = tx.nodes.get(node_ids.pop()) if len(node_ids) == 1 else None
     return node.id if node is not None and local_data.may_return(task, node) else ""
 
@@ -258,6 +260,8 @@ def inherit(task: api.Task, previous: api.Task) -> None:
         return
     if node_id := last_node(previous):
         TaskLabel.PREVIOUS_NODE.write(task, node_id)
+    if task.spec == previous.spec and not TaskLabel.MOVE.is_set(previous):
+        TaskLabel.LEFT_DATA.copy(previous, task)
     if tasks.was_skipped(previous) and task.spec == previous.spec:
         skipped = TaskLabel.SKIPPED_NODES.read(previous) | {previous.node_id}
         TaskLabel.SKIPPED_NODES.write(task, skipped)

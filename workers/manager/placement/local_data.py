@@ -3,7 +3,7 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import nodes, services, tasks
+from swarmd.api import labels, nodes, services, tasks
 from swarmd.api.lifecycle import moves, node_loss
 from swarmd.api.replicas import traits
 from swarmd.api.scheduling import node_problems, pairs
@@ -71,6 +71,22 @@ def left_behind(tx: ReadTx, task: api.Task) -> str:
     if source_id in (pairs.partner_id(node), *pairs.aliases(node)):
         return ""
     return notice(task, tx.nodes.get(source_id) or api.Node(id=source_id))
+
+
+def mark_loss(tx: ReadTx, task: api.Task) -> None:
+    """Label a newly assigned task if a failure has separated it from a named volume.
+
+    A path does not count, because it may be shared storage. With `swarmd.pin` set to false, the
+    user has accepted the loss.
+    """
+    source = tx.nodes.get(node_id(tx, task))
+    if source is None or nodes.is_drained(source) or not is_in_outage(task, source):
+        return
+    if labels.PIN in task.service_annotations.labels or not fit.satisfies(task.spec, source):
+        return
+    names = {item.source for item in task.spec.container.mounts if item.type == api.Mount.VOLUME}
+    if names.intersection(traits.local_data(task)) and (text := left_behind(tx, task)):
+        TaskLabel.LEFT_DATA.write(task, text)
 
 
 def notice(task: api.Task, source: api.Node) -> str:

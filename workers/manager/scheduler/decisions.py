@@ -10,7 +10,7 @@ from swarmd.api.runtime import replica_data
 from swarmd.errors import SwarmError
 from swarmd.store import WriteTx
 from workers.manager.ipam.address_pool import AddressPool
-from workers.manager.placement import affinity, data_homes, exclusive
+from workers.manager.placement import affinity, data_homes, exclusive, local_data
 from workers.manager.scheduler.node_info import NodeInfo, is_desired
 from workers.manager.scheduler.placement import Assignment
 
@@ -63,6 +63,7 @@ def assign(assignment: Assignment, exclusions: str, now: float, pool: AddressPoo
         current.assigned_generic_resources.extend(generic)
         current.volumes.extend(volumes)
         exclusive.mark(tx, current)
+        local_data.mark_loss(tx, current)
         if replica_data.used_by(current):
             data_homes.assign(tx, current)
         if current.networks:

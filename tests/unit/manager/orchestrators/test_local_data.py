@@ -10,6 +10,7 @@ from swarmd.api.conditions import NodeCondition
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.explain_pb2 import ExplainServiceRequest
 from swarmd.api.protos.maintenance_pb2 import PlanRequest, RebalanceRequest, TaskChange
+from swarmd.api.replicas.summary import Summary
 from swarmd.api.scheduling import node_problems
 from swarmd.store import by
 from tests.unit.manager.orchestrators.cluster import State
@@ -18,6 +19,7 @@ from workers.manager.maintenance.server import MaintenanceApi
 from workers.manager.orchestrators import pins
 from workers.manager.placement.local_data import WAIT_SECONDS, left_by_update
 from workers.manager.scheduler.explain_api import ExplainApi
+from workers.manager.states.facts import facts_of
 
 VOLUME = {"type": "VOLUME", "source": "data"}
 NFS = VOLUME | {"volume_options": {"driver_config": {"options": {"type": "nfs"}}}}
@@ -370,3 +372,47 @@ async def test_new_service_goes_to_the_node_whose_engine_has_its_volume(cluster,
     assert [home] == cluster.locations(db)
     await cluster.change(db, lambda db: setattr(db.spec.replicated, "replicas", 2))
     assert 2 == len(set(cluster.locations(db)))
+
+
+def problem(cluster, db):
+    tx = cluster.store.view()
+    summary = Summary(facts_of(tx, tx.services.get(db.id), cluster.clock.now()))
+    return summary.reason if summary.has_problem else ""
+
+
+@pytest.mark.parametrize("end", ["restart", "return"])
+async def test_replica_without_its_volume_is_a_problem_until_the_user_decides(cluster, end):
+    db = await deploy(cluster)
+    await cluster.set_node("a", state="DOWN")
+    await cluster.advance(16)
+    await cluster.set_node("a", state="READY")
+    await cluster.crash(db)
+    assert STAYS_BEHIND in problem(cluster, db)
+    if end == "restart":
+        await cluster.update(db, lambda spec: setattr(spec.task, "force_update", 1))
+    else:
+        await cluster.update(db, lambda spec: spec.task.placement.constraints.append("node.id==a"))
+    assert ("", ["b" if end == "restart" else "a"]) == (problem(cluster, db), cluster.locations(db))
+
+
+@pytest.mark.parametrize(
+    ("fields", "node"),
+    [
+        ({}, {"availability": "DRAIN"}),
+        ({"labels": {"swarmd.pin": "false"}}, {"state": "DOWN"}),
+        ({"mount": BIND}, {"state": "DOWN"}),
+    ],
+)
+async def test_intended_move_is_no_problem(cluster, fields, node):
+    db = await deploy(cluster, **fields)
+    await cluster.set_node("a", **node)
+    await cluster.advance(16)
+    assert ("", ["b"]) == (problem(cluster, db), cluster.locations(db))
+
+
+async def test_new_replica_starts_on_the_node_whose_files_were_deployed(cluster):
+    await deploy(cluster)
+    wiki = service("wiki", image="wiki", labels={"swarmd.files-node": "a"})
+    wiki.spec.task.container.mounts.add(**BIND)
+    await cluster.deploy(wiki)
+    assert ["a"] == cluster.locations(wiki)

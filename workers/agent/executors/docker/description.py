@@ -4,12 +4,9 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels
-from swarmd.api.runtime import anonymous_volumes
 
 ENGINE: Final = ("Engine", "docker")
 """The plugin entry that shows the scheduler that this node can run containers."""
-_MAX_VOLUMES: Final = 1000
 _PLUGIN_TYPES: Final = ("Volume", "Authorization", "Log")
 _CAPABILITIES: Final = {"volumedriver": "Volume", "networkdriver": "Network", "logdriver": "Log"}
 NETWORK_DRIVERS: Final = frozenset({"bridge", "host", "null"})
@@ -30,18 +27,6 @@ def from_info(
         description.engine.plugins.add(type=kind, name=name)
     description.resources.generic.extend(_generic_resources(info.get("GenericResources") or ()))
     return description
-
-
-def unmanaged_volumes(volumes: Iterable[Mapping[str, Any]]) -> list[str]:
-    """Return the named local volumes that no stack has created, such as those of Docker Compose."""
-    names = (
-        volume["Name"]
-        for volume in volumes
-        if volume["Driver"] == "local"
-        and labels.STACK not in (volume.get("Labels") or ())
-        and not anonymous_volumes.is_generated(volume["Name"])
-    )
-    return sorted(names)[:_MAX_VOLUMES]
 
 
 def describe(description: api.NodeDescription, addition: api.NodeDescription) -> None:

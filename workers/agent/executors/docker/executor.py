@@ -9,7 +9,7 @@ from random import Random
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from swarmd import api
+from swarmd import api, docker_objects
 from swarmd.api.runtime import anonymous_volumes
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.api.scheduling.node_problems import ProblemKind
@@ -248,7 +248,7 @@ class DockerExecutor:
         except (ExecutorError, TimeoutError) as error:
             log.debug("cannot list the engine's volumes", extra=fields(reason=error))
             return list(cached.volumes) if cached else []
-        return description.unmanaged_volumes(listing.get("Volumes") or ())
+        return docker_objects.unmanaged_volumes(listing.get("Volumes") or ())
 
     async def _managed_plugins(self) -> list[dict[str, Any]]:
         try:

@@ -15,7 +15,8 @@ from typing import Any, Final
 
 from docker.utils import parse_repository_tag
 
-from swarmd import registry_login
+from swarmd import api, docker_objects, registry_login
+from swarmd.api import labels
 from swarmd.artifacts.limits import NoSpaceError
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
@@ -60,6 +61,20 @@ async def pull(
         )
         return False
     return True
+
+
+async def check_build(engine: Engine, task: api.Task) -> None:
+    """Raise RejectedError if the tag in the stack's file names a replaced build on this node."""
+    image, service = task.spec.container.image, task.service_annotations
+    replaced = docker_objects.replaced_images(service)
+    if not replaced or image != service.labels.get(labels.STACK_IMAGE):
+        return
+    found = await engine.call(lambda client: client.inspect_image(image))  # type: ignore[no-untyped-call]
+    if docker_objects.short_id(found["Id"]) in replaced:
+        raise RejectedError(
+            f"image: {image}: a deployment has replaced this node's build: copy the new one with"
+            " `docker save` and `docker load`, or deploy from this node to return to it"
+        )
 
 
 async def _exists_locally(engine: Engine, image: str) -> bool:
