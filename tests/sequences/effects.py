@@ -117,7 +117,7 @@ def broken_update(world: World, args: Arguments) -> World | None:
 def canary(world: World, args: Arguments) -> World | None:
     if len(world.running(args.target)) < 2 or not _can_replace(world, args.target):
         return None
-    return world.with_services(args.target, canary=args.release)
+    return replace(world.with_services(args.target, canary=args.release), is_canary_last=True)
 
 
 def promote(world: World, args: Arguments) -> World | None:
@@ -130,6 +130,10 @@ def end_canary(world: World, args: Arguments) -> World | None:
     canaries = _canaries(world, args.target)
     if not any(map(world.running, canaries)) or _lacks_db(world, args.target):
         return None
+    if args.target == "shop" and not world.is_canary_last:
+        if not world.previous:
+            return None
+        world = _release(world, world.previous)
     return world.with_services(args.target, canary=None).without_history()
 
 
@@ -172,6 +176,7 @@ def _release(world: World, releases: Mapping[str, str]) -> World:
             new = new.with_services(name, release=release, previous=old)
     if new.releases == world.releases:
         return new
+    new = replace(new, is_canary_last=not _canaries(world, "shop"))
     return replace(new, previous=world.releases if world.releases.keys() == set(STACK) else None)
 
 

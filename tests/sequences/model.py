@@ -59,6 +59,8 @@ class World:
     """The replicas that have ended while the node is stopped."""
     previous: Mapping[str, str] | None = None
     """The releases that a rollback of the stack restores, if they are known."""
+    is_canary_last: bool = True
+    """False if the stack has had another release since its active canary began."""
 
     @property
     def releases(self) -> dict[str, str]:

@@ -45,6 +45,14 @@ def test_enumeration(part):
     assert_clean(plans.enumeration()[part::PARTS])
 
 
+def test_sequences_that_seeds_found():
+    found = (
+        "first-deploy !reboot @started",
+        "first-deploy; canary worker; update web; rollback-canary shop",
+    )
+    assert_clean(map(plans.replay, found))
+
+
 def test_seeds():
     assert_clean(plans.seeded(seed, 15) for seed in range(1, 9))
 

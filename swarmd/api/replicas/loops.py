@@ -5,7 +5,7 @@ from itertools import pairwise, takewhile
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, tasks, times
+from swarmd.api import conditions, defaults, tasks, times
 from swarmd.api.lifecycle import breakers, moves, task_restarts
 from swarmd.api.replicas import failures
 from swarmd.api.replicas.slots import Slot
@@ -112,6 +112,8 @@ def _has_outlasted(slot: Slot, runs: list[float]) -> bool:
         required = max(task_restarts.proof_seconds(max(runs)), min(2 * max(runs), WINDOW_SECONDS))
     if not tasks.is_running(task):
         return tasks.is_terminal(task) and tasks.uptime_seconds(task) >= required
+    if conditions.stop_reason(task.status):  # This report has replaced the time of its start.
+        return task.id in facts.steady or tasks.uptime_seconds(task) >= required
     if facts.now is None or task.id in facts.steady:
         return task.id in facts.steady
     return abs(facts.now - tasks.since(task)) >= required  # the clock may have been set back

@@ -48,6 +48,12 @@ def summarize(service, history, **fields):
             if not (case.is_held or case.is_node_down)
         ),
         (web(), [*exits(14, 12, 10), up(4)], "failing"),
+        (web(), [*exits(14, 12, 4), up(0, uptime=4, message="terminating (requested)")], "failing"),
+        (
+            web(),
+            [*exits(94, 92, 90), up(0, uptime=90, message="terminating (requested)")],
+            "terminating",
+        ),
         (web(), [*exits(99, 70, 40, uptime=20), up(39)], "failing"),
         (web(), [*exits(99, 70, 41, uptime=20), up(40)], "running"),
         (web(), [*exits(194, 129, 64, uptime=65), up(64)], "failing"),

@@ -89,7 +89,8 @@ class SupervisorController:
         self._checks = checks
         self._network = network
         self._lock_directories = lock_directories
-        self._prepares_at_start = False
+        # An earlier agent has prepared such a task, possibly in the supervisord of another boot.
+        self._prepares_at_start = task.status.state == api.TaskState.READY
 
     async def update(self, task: api.Task) -> None:
         self._task = task
