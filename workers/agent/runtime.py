@@ -31,6 +31,7 @@ from swarmd.rpc.node_calls import NodeStream, decode
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
+from swarmd.system import process_exits
 from swarmd.system.disk_space import Room
 from workers.agent import own_manager
 from workers.agent.agent import Agent
@@ -80,7 +81,10 @@ class NodeHost:
         self.prober = Prober()
 
     def has_exited(self, pid: int) -> bool:
-        return not os.path.exists(f"/proc/{pid}")  # noqa: PTH110 - never raises
+        try:
+            return process_exits.has_exited(pid)
+        except OSError:  # The engine reports the task's state later.
+            return False
 
     def guard(self, engines: Engines) -> Guard:
         return GuardClient(self.state_dir, engines.url_of)
