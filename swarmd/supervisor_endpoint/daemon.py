@@ -348,7 +348,7 @@ class Daemon(Supervisor):  # type: ignore[misc]
             if service.spec.annotations.name not in specs
             and supervisor_programs.identify(service.spec.annotations)
         ]
-        if keeps_names and (changed or removed) and self._has_rejected_files():
+        if keeps_names and (changed or removed) and self._has_rejected_files(removed):
             raise SwarmError(
                 "a rollback has undone them; `supervisorctl update` applies them again"
             )
@@ -370,12 +370,15 @@ class Daemon(Supervisor):  # type: ignore[misc]
         assert self._source is not None
         return self._describe_fixed(self._source)
 
-    def _has_rejected_files(self) -> bool:
-        """Return whether the stack's last change is a rollback that is newer than every file."""
+    def _has_rejected_files(self, removed: list[api.Service]) -> bool:
+        """Return whether the stack's last change is a rollback that is newer than every edit."""
         assert self._source is not None
         since = self.cluster.call(partial(operations.rolled_back_at, stack=self._settings.stack))
+        paths = list(map(Path, self._source.config.files))
+        if removed:  # A deleted file shows only in its directory, which other files also change.
+            paths += {path.parent for path in paths[1:]} - {paths[0].parent}
         try:
-            return all(Path(name).stat().st_ctime < since for name in self._source.config.files)
+            return all(_changed_at(path) < since for path in paths)
         except OSError:
             return False
 
@@ -383,6 +386,15 @@ class Daemon(Supervisor):  # type: ignore[misc]
         if any(labels.DEPENDS_ON in spec.annotations.labels for spec in self._deployed()):
             drop = partial(operations.drop_dependencies, stack=self._settings.stack)
             self.cluster.change(drop, _names(self.cluster.services.values()), is_large=True)
+
+
+def _changed_at(path: Path) -> float:
+    """Return when a file last changed, or a link on the way to it."""
+    moment = path.stat().st_ctime  # This raises OSError for a loop of links.
+    for link in filter(Path.is_symlink, (path, *path.parents)):
+        target = link.parent.resolve() / link.readlink() / path.relative_to(link)
+        moment = max(moment, link.lstat().st_ctime, _changed_at(target))
+    return moment
 
 
 def _names(services: Iterable[api.Service]) -> list[str]:

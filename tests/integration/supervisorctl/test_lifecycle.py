@@ -178,6 +178,22 @@ def test_boot_keeps_a_rollback_until_the_files_change(site):
     assert site.environment("web")["V"] == "3"
 
 
+@pytest.mark.parametrize("edit", ["deletion", "link"])
+def test_boot_after_a_rollback_notices_an_edit_that_changes_no_file(site, edit):
+    (other := site.directory / "other").write_text(f"[program:old]\n{SLEEP}")
+    for version in (1, 2):
+        site.programs(web=f"{SLEEP}environment=V={version}", old=SLEEP)
+        site.deploy()
+    site.shell.run("rollback supervisor")
+    (file,) = site.directory.glob("*/old.conf")
+    file.unlink()
+    if edit == "link":
+        file.symlink_to(other)
+    boot(site)
+    site.wait(web="RUNNING")
+    assert site.environment("web")["V"] == "2"
+
+
 def test_exit_with_0_during_startsecs_is_a_problem(site):
     site.programs(web=SLEEP)
     site.deploy()
