@@ -15,6 +15,9 @@ _LOOSE_NAME: Final = re.compile(r"^(?:export[ \t]++(?!=))?([^\s=]++)(?:[ \t]++(=
 _DIFFERENCES: Final = {
     "quotes are kept": re.compile("^[ \t]*['\"]"),
     "${NAME} is not expanded": re.compile(r"\$\{\w"),
+    "$NAME and $$ are kept": re.compile(r"\$[A-Za-z_$]"),
+    "a comment is kept": re.compile(r"[ \t]#"),
+    "surrounding spaces are kept": re.compile(r"^[ \t]|[ \t]$"),
 }
 
 

@@ -144,9 +144,19 @@ def test_env_file_names_the_values_that_differ_from_compose():
     text = "services: {a: &a {image: a, env_file: e}, b: *a}"
     result = stack(text, files={"e": b'A="hush"\nexport B = ${A}\nC= it\'s'})
     assert ['A="hush"', "B=${A}", "C= it's"] == result.services["st_a"].task.container.env
-    assert ["/srv/e: quotes are kept in A", "/srv/e: ${NAME} is not expanded in B"] == [
-        notice.partition(", unlike")[0] for notice in result.notices
-    ]
+    assert [
+        "/srv/e: quotes are kept in A",
+        "/srv/e: ${NAME} is not expanded in B",
+        "/srv/e: surrounding spaces are kept in C",
+    ] == [notice.partition(", unlike")[0] for notice in result.notices]
+
+
+@pytest.mark.parametrize(
+    ("value", "warnings"), [("pw # c", 1), ("pa$$", 1), ("$B", 1), ("pw ", 1), ("a#b $5", 0)]
+)
+def test_env_file_value_that_compose_would_change_is_reported(value, warnings):
+    result = stack("services: {a: {image: a, env_file: e}}", files={"e": f"A={value}".encode()})
+    assert warnings == len(result.notices)
 
 
 def test_profiles_select_services_and_other_compose_keys_are_reported():
