@@ -809,11 +809,14 @@ class Task(_message.Message):
         SHORT_RUNS_FIELD_NUMBER: _builtins.int
         MEMORY_RESTARTS_FIELD_NUMBER: _builtins.int
         LISTEN_SECONDS_FIELD_NUMBER: _builtins.int
+        CRASHING_SINCE_FIELD_NUMBER: _builtins.int
         restarts: _builtins.int
         short_runs: _builtins.int
         """The consecutive runs before this task that ended soon after their start."""
         listen_seconds: _builtins.float
         """The longest `listen_seconds` of the earlier tasks, of any release."""
+        crashing_since: _builtins.float
+        """The Unix time of the first crash after which no run has lasted for long."""
         @_builtins.property
         def last_failure(self) -> Global___Task.Failure: ...
         @_builtins.property
@@ -833,10 +836,11 @@ class Task(_message.Message):
             short_runs: _builtins.int = ...,
             memory_restarts: _abc.Iterable[_builtins.float] | None = ...,
             listen_seconds: _builtins.float = ...,
+            crashing_since: _builtins.float = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _typing.Literal["first_failure", b"first_failure", "last_failure", b"last_failure"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["first_failure", b"first_failure", "last_failure", b"last_failure", "listen_seconds", b"listen_seconds", "memory_restarts", b"memory_restarts", "restarts", b"restarts", "short_runs", b"short_runs"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["crashing_since", b"crashing_since", "first_failure", b"first_failure", "last_failure", b"last_failure", "listen_seconds", b"listen_seconds", "memory_restarts", b"memory_restarts", "restarts", b"restarts", "short_runs", b"short_runs"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -226,6 +226,7 @@ class ServiceRecord(_message.Message):
     WORKING_REVISION_FIELD_NUMBER: _builtins.int
     LAST_FAILURE_FIELD_NUMBER: _builtins.int
     WORKING_DIGEST_FIELD_NUMBER: _builtins.int
+    WORKING_AT_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """The service ID."""
     format: _builtins.int
@@ -233,6 +234,8 @@ class ServiceRecord(_message.Message):
     """The last revision that has worked, or 0 if none is known to have."""
     working_digest: _builtins.bytes
     """Identifies the spec of that revision. A spec that is too large for the history reuses a number."""
+    working_at: _builtins.float
+    """The Unix time at which that revision was recorded."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property
@@ -248,10 +251,11 @@ class ServiceRecord(_message.Message):
         working_revision: _builtins.int = ...,
         last_failure: _objects_pb2.Task.Failure | None = ...,
         working_digest: _builtins.bytes = ...,
+        working_at: _builtins.float = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["last_failure", b"last_failure", "meta", b"meta"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["format", b"format", "id", b"id", "last_failure", b"last_failure", "meta", b"meta", "working_digest", b"working_digest", "working_revision", b"working_revision"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["format", b"format", "id", b"id", "last_failure", b"last_failure", "meta", b"meta", "working_at", b"working_at", "working_digest", b"working_digest", "working_revision", b"working_revision"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

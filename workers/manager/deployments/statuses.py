@@ -24,6 +24,7 @@ from swarmd.api.replicas.summary import Summary
 from swarmd.store import ReadTx, by
 from workers.manager import slots
 from workers.manager.deployments import changes, replicas, stopped_stacks
+from workers.manager.history import service_history
 from workers.manager.orchestrators import manual_starts, start_order
 from workers.manager.placement import dirty, fit, outages
 from workers.manager.states.facts import facts_of
@@ -56,7 +57,7 @@ class Status:
 
 def is_working(tx: ReadTx, service: api.Service, now: float) -> bool:
     """Return whether the service has run with its current spec for the monitor period."""
-    if stopping.is_stopped(service.spec):
+    if stopping.is_stopped(service.spec) or service_history.has_only_failed(tx, service, now):
         return False
     status = _evaluate(tx, service, now, now, is_rollback=True)
     if any(

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from swarmd.api import defaults, services, tasks, times
+from swarmd.api import defaults, labels, services, tasks, times
 from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote
@@ -27,7 +27,7 @@ from workers.manager.deployments.statuses import (
     hostname_of,
     only_fails,
 )
-from workers.manager.history import service_history
+from workers.manager.history import early_crashes, service_history
 from workers.manager.orchestrators import start_order
 
 Member = Deployment.Member
@@ -281,12 +281,22 @@ class Tracker:
 
 
 def _is_on_trial(tx: ReadTx, deployment: Deployment, status: Status, now: float) -> bool:
-    """Watch a changed command for longer than its first start, which had nothing to restore."""
-    can_roll_back = deployment.state == Deployment.RUNNING and deployment.checkpoint.revision
-    if deployment.action != Deployment.SERVICE_CHANGE or not can_roll_back:
+    """Watch a command's change or restart for longer than its first start, which broke nothing.
+
+    A restart also has to outlast the crashes that preceded it, or that happened during it.
+    """
+    task_ids = status.progress.task_ids
+    if status.progress.goal != "running" or not task_ids or deployment.state != Deployment.RUNNING:
         return False
-    is_running = status.progress.goal == "running" and bool(status.progress.task_ids)
-    return is_running and _uptime(tx, status, now) < _TRIAL_SECONDS
+    if deployment.action == Deployment.RESTART:
+        running = filter(tasks.is_running, filter(None, map(tx.tasks.get, task_ids)))
+        if any(early_crashes.is_crashing(task, now) for task in running):
+            return True
+        is_watched = labels.STARTED_BY in status.service.spec.annotations.labels
+    else:
+        is_change = deployment.action == Deployment.SERVICE_CHANGE
+        is_watched = is_change and bool(deployment.checkpoint.revision)
+    return is_watched and _uptime(tx, status, now) < _TRIAL_SECONDS
 
 
 def _uptime(tx: ReadTx, status: Status, now: float) -> float:

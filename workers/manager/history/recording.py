@@ -110,6 +110,7 @@ def _add_revision(
     stacks = [pending.read(tx, name, note) for name in sorted(names)]
     for stack in stacks:
         _abandon_canary(tx, stack, old)
+        stack_history.withdraw_success(tx, stack, old, times.seconds(note.time))
     is_abandoned = service_history.is_abandoned(tx, old, new.spec, times.seconds(note.time))
     history = _store_current(tx, old, note, failed=is_abandoned)
     revision = service_history.following(history[-1], new, note)
@@ -198,10 +199,11 @@ def _mark_if_failed(stack: StackHistory, replaced: Revision) -> None:
 
 
 def _remember_state(tx: ReadTx, stack: StackHistory, service: api.Service) -> None:
+    is_stopped = stopping.is_stopped(service.spec) and not service.deployed_scale.held
     state = StackHistory.RemovedService(
         pins={affinity.slot_of(pin): pin.node_id for pin in tx.pins.find(by.service(service.id))},
         replicas=stopping.started(service.spec).replicated.replicas,
-        stopped=stopping.is_stopped(service.spec) and not service.deployed_scale.held,
+        stopped=is_stopped or service_history.is_manual_run_over(tx, service),
     )
     stack.removed[service.spec.annotations.name].CopyFrom(state)
 

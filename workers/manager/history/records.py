@@ -36,6 +36,7 @@ def write(
     *,
     working: Revision | None = None,
     failure: failures.Failure | None = None,
+    now: float = 0.0,
 ) -> None:
     """Add to a service's record, or delete it if the service is gone."""
     old = tx.records.get(service_id)
@@ -49,6 +50,7 @@ def write(
             working.number,
             revisions.digest(working.spec),
         )
+        record.working_at = now
     if failure and failure.at > record.last_failure.at:
         record.last_failure.CopyFrom(failure)
     if record != old and can_have(tx, service):

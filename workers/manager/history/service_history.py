@@ -4,15 +4,17 @@ from collections.abc import Iterator
 from typing import Final
 
 from swarmd import api
-from swarmd.api import services, tasks
+from swarmd.api import services, supervisor_programs, tasks
+from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote
 from swarmd.api.releases import canaries, revisions, verdicts
 from swarmd.api.replicas import releases
 from swarmd.api.replicas.state import State
 from swarmd.api.replicas.summary import Summary
+from swarmd.api.settings import options
 from swarmd.store import ReadTx, by
-from workers.manager.history import records
+from workers.manager.history import early_crashes, records
 from workers.manager.placement import unfinished_updates
 from workers.manager.states.facts import facts_of
 
@@ -63,8 +65,29 @@ def has_failed(tx: ReadTx, service: api.Service, now: float) -> bool:
     return summary.state in (State.FAILING, State.FAILED) and not summary.other_releases
 
 
+def has_only_failed(tx: ReadTx, service: api.Service, now: float) -> bool:
+    """Return whether a change has passed its deployment, but every run of it has failed since."""
+    record = tx.records.get(service.id)
+    if record is None or not record.working_revision or services.rolling_back(service):
+        return False
+    if services.is_job(service):
+        own = tx.tasks.find(by.service(service.id)) if runs.has_failed(service) else ()
+        states = {task.status.state for task in own if releases.has_release(task, service.spec)}
+        has_failed_runs = bool(states) and api.TaskState.COMPLETE not in states
+        is_failing = has_failed_runs and not records.is_working(tx, read(tx, service)[-1])
+    else:
+        is_crashing = early_crashes.began_at(tx, service, record.working_at, now)
+        is_failing = is_crashing and records.is_working(tx, read(tx, service)[-1])
+    if not is_failing:
+        return False
+    current = read(tx, service)[-1]
+    return current.number > 1 and not current.note.restored
+
+
 def is_abandoned(tx: ReadTx, service: api.Service, spec: api.ServiceSpec, now: float) -> bool:
-    """Return whether `spec` replaces a release that never became ready, unlike an earlier one."""
+    """Return whether `spec` replaces a release that never worked, unlike an earlier one."""
+    if has_only_failed(tx, service, now):
+        return not revisions.is_same(service.spec, spec)
     record = tx.records.get(service.id)
     if record is None or not record.working_revision or services.is_job(service):
         return False
@@ -80,6 +103,14 @@ def is_abandoned(tx: ReadTx, service: api.Service, spec: api.ServiceSpec, now: f
         for task in new
     )
     return was_tried and unfinished_updates.replaces_tasks(tx, service, spec)
+
+
+def is_manual_run_over(tx: ReadTx, service: api.Service) -> bool:
+    """Return whether a program without `autostart` has ended, and stays down in a rollback."""
+    is_program = supervisor_programs.identify(service.spec.annotations) is not None
+    if not is_program or options.of_service(service.spec).run_at_boot:
+        return False
+    return not any(map(tasks.is_wanted, tx.tasks.find(by.service(service.id))))
 
 
 def undone_updates(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> Iterator[str]:

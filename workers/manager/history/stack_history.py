@@ -137,7 +137,19 @@ def read_with_failures(tx: ReadTx, name: str, now: float) -> StackHistory:
     for service in list_services(tx, name):
         if service_history.has_failed(tx, service, now):
             mark_failed(history, service_history.read(tx, service)[-1])
+        withdraw_success(tx, history, service, now)
     return history
+
+
+def withdraw_success(tx: ReadTx, history: StackHistory, service: api.Service, now: float) -> None:
+    """Mark the revision that deployed the service's release, if that has only failed since."""
+    if not service_history.has_only_failed(tx, service, now):
+        return
+    name, number = service.spec.annotations.name, service_history.read(tx, service)[-1].number
+    member = StackRevision.Member(service_id=service.id, revision=number)
+    for revision in history.revisions:
+        if name in revision.changes and revision.members.get(name) == member:
+            revision.outcome = StackRevision.FAILED
 
 
 def with_undone(tx: ReadTx, history: Sequence[Revision]) -> list[Revision]:

@@ -16,6 +16,7 @@ from swarmd.api.replicas import failures, loops
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, WriteTx, get_cluster
 from workers.manager import slots
+from workers.manager.history import early_crashes
 from workers.manager.orchestrators import start_order, versions
 from workers.manager.orchestrators.versions import Purpose
 from workers.manager.placement import affinity, causes, colocation
@@ -134,6 +135,7 @@ def inherit(case: versions.Situation) -> None:
         affinity.inherit(task, case.previous)
         start_order.mark_start_reason(task, case.previous, case.service)
         failures.inherit(task, case.previous)
+        early_crashes.inherit(task, case.previous)
         if case.purpose is Purpose.RESTART:
             loops.inherit(task, case.previous, case.service)
         if case.purpose is Purpose.RESTART or moves.is_for_memory(case.previous):

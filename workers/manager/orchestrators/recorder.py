@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import defaults, services, tasks
+from swarmd.api.jobs import runs
 from swarmd.api.releases import canaries
 from swarmd.api.replicas import failures, releases
 from swarmd.api.replicas._proof import seconds_to_proof
@@ -90,7 +91,7 @@ class Recorder(MonotonicLoop):
             else None
         )
         if seconds == 0:
-            self._changes.append(partial(write, working=revision))
+            self._changes.append(partial(write, working=revision, now=self.clock.now()))
             return
         self._unproven.add(service_id)
         if seconds is not None:
@@ -115,7 +116,10 @@ def _seconds_to_record(tx: ReadTx, service: api.Service, now: float) -> float | 
     """
     own = tx.tasks.find(by.service(service.id))
     if services.is_job(service):
-        completed = filter(tasks.has_completed, own)
+        completed = list(filter(tasks.has_completed, own))
+        if runs.has_schedule(service) and service.update_status.state == api.UpdateStatus.COMPLETED:
+            run = services.job_iteration(service)  # The end of a run shuts its tasks down.
+            completed += (task for task in own if task.job_iteration.index == run)
         has_run = any(releases.has_release(task, service.spec) for task in completed)
         return 0 if has_run else None
     if services.update_in_progress(service) or canaries.is_active(service):

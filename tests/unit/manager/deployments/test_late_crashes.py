@@ -1,10 +1,13 @@
-"""A new task that crashes after its monitor period, while the deployment waits for another one."""
+"""A new task that crashes after its monitor period."""
 
 import pytest
 
+from swarmd.api import labels, tasks
 from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.releases import rollbacks
 from tests.unit.manager.control_plane import State
-from tests.unit.manager.deployments.stacks import member, migration
+from tests.unit.manager.deployments.stacks import member, migration, report
+from tests.unit.manager.deployments.test_operations import begin
 
 
 @pytest.mark.parametrize(
@@ -24,3 +27,49 @@ async def test_outcome_waits_until_the_replica_is_stable_or_failing(plane, crash
         await plane.crash(plane.service("worker"))
     assert state == (await plane.finish(deployment)).state
     assert [version] == plane.versions("worker")
+
+
+async def keep_crashing(plane, uptime, seconds):
+    for _ in range(seconds):
+        await plane.wait(1)
+        for task in plane.running(plane.service()):
+            if plane.clock.now() - tasks.since(task) >= uptime:
+                await plane.report(task, State.FAILED)
+
+
+@pytest.mark.parametrize(("first_run", "restored"), [(0, 1), (120, 2)])
+async def test_release_that_has_only_crashed_is_not_restored(plane, first_run, restored):
+    await plane.run(member("web", 1, replicas=1))
+    assert Deployment.SUCCEEDED == (await plane.run(member("web", 2, replicas=1))).state
+    await plane.wait(first_run)
+    await keep_crashing(plane, 7, 40)
+    await begin(plane, Deployment.RESTART, service_ids=[plane.service().id])
+    await keep_crashing(plane, 7, 60)
+    plane.broken.add(("web", 3))
+    await plane.run(member("web", 3, replicas=1), rollback_on_failure=True)
+    assert [restored] == plane.versions()
+    assert (await plane.history("web")).revisions[1].failed == (restored == 1)
+    assert ((await plane.outcomes())[2] == "failed") == (restored == 1)
+
+
+@pytest.mark.parametrize(
+    ("was_crashing", "uptime", "state"),
+    [(False, 3, Deployment.FAILED), (True, 7, Deployment.FAILED), (True, 99, Deployment.SUCCEEDED)],
+)
+async def test_restart_fails_if_the_program_crashes_soon(plane, was_crashing, uptime, state):
+    spec = member("web", 1, {labels.STARTED_BY: "root:/"}, replicas=1)
+    spec.update.monitor.FromSeconds(2)
+    await plane.run(spec)
+    await keep_crashing(plane, 7 if was_crashing else 99, 30)
+    restart = await begin(plane, Deployment.RESTART, service_ids=[plane.service().id])
+    await keep_crashing(plane, uptime, 60)
+    assert state == plane.get(restart).state
+
+
+async def test_schedule_whose_runs_have_only_failed_is_not_restored(plane):
+    plane.broken.update({("report", 2), ("report", 3)})
+    for version in (1, 2, 3):
+        await plane.run(migration(1), report(version))
+        await plane.wait(65)
+    history = await plane.history("report")
+    assert 1 == rollbacks.choose(plane.service("report"), history.revisions).number

@@ -63,6 +63,7 @@ async def test_second_rollback_undoes_the_first_if_both_releases_worked(plane):
 async def test_rollback_after_a_failure_without_a_revision_keeps_the_release(plane):
     await plane.run(member("web", 1))
     await plane.run(member("web", 2))
+    await plane.wait(30)  # an earlier crash would count against the release itself
     plane.broken.add(("web", 2))
     assert Deployment.FAILED == (await plane.run(member("web", 2, replicas=2))).state
     assert 2 == (await plane.run(**ROLLBACK)).restored
