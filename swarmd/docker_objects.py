@@ -1,6 +1,6 @@
 """Rules about an engine's volumes and images, on which the client and the agent must agree."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Any, Final
 
 from swarmd import api
@@ -10,16 +10,19 @@ from swarmd.api.runtime import anonymous_volumes
 _MAX_VOLUMES: Final = 1000
 
 
-def unmanaged_volumes(volumes: Iterable[Mapping[str, Any]]) -> list[str]:
-    """Return the named local volumes that no stack has created, such as those of Docker Compose."""
-    names = (
-        volume["Name"]
-        for volume in volumes
-        if volume["Driver"] == "local"
-        and labels.STACK not in (volume.get("Labels") or ())
-        and not anonymous_volumes.is_generated(volume["Name"])
-    )
-    return sorted(names)[:_MAX_VOLUMES]
+def describe_volumes(listing: Mapping[str, Any]) -> api.NodeDescription:
+    """Convert the engine's response to a description that has only its named local volumes."""
+    named = {
+        volume["Name"]: volume.get("Labels") or {}
+        for volume in listing.get("Volumes") or ()
+        if volume["Driver"] == "local" and not anonymous_volumes.is_generated(volume["Name"])
+    }
+    unmanaged = sorted(name for name in named if labels.STACK not in named[name])
+    result = api.NodeDescription(volumes=unmanaged[:_MAX_VOLUMES])
+    if len(named) <= _MAX_VOLUMES:
+        result.all_volumes.SetInParent()
+        result.all_volumes.names.extend(sorted(named))
+    return result
 
 
 def short_id(image_id: str) -> str:

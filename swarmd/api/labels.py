@@ -20,6 +20,9 @@ ENV_FILE_NAMES: Final = "swarmd.env-file-names"
 FILES_NODE: Final = "swarmd.files-node"
 """On a service: the ID of the node on which its first deployment found its bind mounts."""
 
+IMAGE_ID: Final = "swarmd.image-id"
+"""On a service: the ID that its image's tag had on the host of its deployment, without a digest."""
+
 REPLACED_IMAGES: Final = "swarmd.replaced-images"
 """On a service: the comma-separated short IDs of the local builds that deployments replaced."""
 

@@ -97,7 +97,7 @@ class TaskLabel:
     PREVIOUS_NODE: Final = _text("swarmd.previous-node")
     """The node on which the replica last ran."""
     LEFT_DATA: Final = _text("swarmd.left-data")
-    """A notice about the volume that the replica has left on a failed node."""
+    """A notice about the data that the replica has left on a failed node."""
     HOST: Final = _text("swarmd.host")
     """A node of the host that an imported or transferred replica returns to."""
     APART: Final = _Label[bool](

@@ -1344,6 +1344,24 @@ class NodeDescription(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class VolumeList(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        NAMES_FIELD_NUMBER: _builtins.int
+        @_builtins.property
+        def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+        def __init__(
+            self,
+            *,
+            names: _abc.Iterable[_builtins.str] | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     HOSTNAME_FIELD_NUMBER: _builtins.int
     PLATFORM_FIELD_NUMBER: _builtins.int
     RESOURCES_FIELD_NUMBER: _builtins.int
@@ -1353,6 +1371,7 @@ class NodeDescription(_message.Message):
     CSI_INFO_FIELD_NUMBER: _builtins.int
     OUTAGES_FIELD_NUMBER: _builtins.int
     VOLUMES_FIELD_NUMBER: _builtins.int
+    ALL_VOLUMES_FIELD_NUMBER: _builtins.int
     hostname: _builtins.str
     fips: _builtins.bool
     @_builtins.property
@@ -1375,6 +1394,10 @@ class NodeDescription(_message.Message):
         truncated. Agents before 0.7.0 report none.
         """
 
+    @_builtins.property
+    def all_volumes(self) -> Global___NodeDescription.VolumeList:
+        """All of its named local volumes. It is unset if they are unknown or too many."""
+
     def __init__(
         self,
         *,
@@ -1387,10 +1410,11 @@ class NodeDescription(_message.Message):
         csi_info: _abc.Iterable[Global___NodeCSIInfo] | None = ...,
         outages: _abc.Iterable[Global___NodeDescription.Outage] | None = ...,
         volumes: _abc.Iterable[_builtins.str] | None = ...,
+        all_volumes: Global___NodeDescription.VolumeList | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["engine", b"engine", "platform", b"platform", "resources", b"resources", "tls_info", b"tls_info"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["all_volumes", b"all_volumes", "engine", b"engine", "platform", b"platform", "resources", b"resources", "tls_info", b"tls_info"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["csi_info", b"csi_info", "engine", b"engine", "fips", b"fips", "hostname", b"hostname", "outages", b"outages", "platform", b"platform", "resources", b"resources", "tls_info", b"tls_info", "volumes", b"volumes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_volumes", b"all_volumes", "csi_info", b"csi_info", "engine", b"engine", "fips", b"fips", "hostname", b"hostname", "outages", b"outages", "platform", b"platform", "resources", b"resources", "tls_info", b"tls_info", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from swarmd import api
+from swarmd.api import labels
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.releases import canaries, revisions, spec_diff
@@ -64,7 +65,12 @@ def choose(service: api.Service, history: Sequence[Revision]) -> Target:
             f" {target.number}; to go further back, {_advice(name, *older[-1:])}"
         )
         return Target(service.spec, target.number, nothing_to_undo=text)
-    is_previous = previous is target
+    # Docker's rollback restores only the tag of a local build.
+    builds = {item.spec.annotations.labels.get(labels.IMAGE_ID) for item in (target, service)}
+    is_rebuilt = (
+        len(builds) > 1 and target.spec.task.container.image == service.spec.task.container.image
+    )
+    is_previous = previous is target and not is_rebuilt
     return Target(service.previous_spec if is_previous else target.spec, target.number, is_previous)
 
 

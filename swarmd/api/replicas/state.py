@@ -345,7 +345,7 @@ RULES: Final[tuple[Rule, ...]] = (
         cause=Cause.PORT_PENDING,
     ),
     Rule(
-        "It runs without the named volume that it has left on a failed node",
+        "It runs without the local data that it has left on a failed node",
         lambda r: r.is_serving and TaskLabel.LEFT_DATA.is_set(r.task),
         State.UNHEALTHY,
         lambda r: (

@@ -30,6 +30,7 @@ _OWN_LABELS: Final = frozenset(
         labels.STARTED_BY,
         labels.ENV_FILE_NAMES,
         labels.FILES_NODE,
+        labels.IMAGE_ID,
         labels.REPLACED_IMAGES,
     }
 )

@@ -1,5 +1,6 @@
 """The `swarmctl data` commands."""
 
+from functools import partial
 from typing import Any, Final
 
 import click
@@ -14,13 +15,15 @@ from swarmd.api.protos.data_pb2 import (
     RemoveDataRequest,
 )
 from swarmd.api.runtime import replica_data
+from swarmd.clock import SystemClock
 from swarmd.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.older_releases import call_or_explain
-from swarmd.ctl.client.resolve import resolve
+from swarmd.ctl.client.resolve import list_named, resolve
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import format_short_age, format_size
 from swarmd.ctl.rollout import data_moves
+from swarmd.ctl.stacks import new_volumes
 from swarmd.errors import FailedPreconditionError
 
 _COLUMNS: Final = {
@@ -113,6 +116,11 @@ async def move(
         node_id=(await resolve(control, "node", node)).id,
         mode=DataMove.NO_COPY if no_copy else DataMove.EMPTY if empty else DataMove.COPY,
     )
+    if no_copy:
+        owners = await list_named(control, "service", [replica.rpartition(".")[0]])
+        get_node = partial(resolve, control, "node", request.node_id)
+        for service in owners.values():
+            await new_volumes.require_on(service.spec, get_node, SystemClock())
     started = await call_or_explain(control.data.MoveData(request), _UNSUPPORTED)
     if started.state == DataMove.CANCELLED:
         click.echo(f"Cancelled the move: {replica} stays on {started.source.hostname}")

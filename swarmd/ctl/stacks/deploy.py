@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from swarmd import api
 from swarmd.api import grants, networks
-from swarmd.api.labels import FILES_NODE, REPLACED_IMAGES, STACK_IMAGE, VERSION_OF
+from swarmd.api.labels import FILES_NODE, IMAGE_ID, REPLACED_IMAGES, STACK_IMAGE, VERSION_OF
 from swarmd.api.lifecycle import manual_changes
 from swarmd.api.networking import domains
 from swarmd.api.protos.access_pb2 import Grant
@@ -272,25 +272,24 @@ async def resolve_specs(
     current_specs = {name: service.spec for name, service in existing.items()}
     changes = [(spec, current_specs.get(name)) for name, spec in desired.items()]
     await pin_artifacts(control, changes, upload=upload)
-    changed, rebuilt = set[str](), dict[str, str]()
+    changed, builds = set[str](), dict[str, local_images.Build]()
     if settings.resolve_image != "changed":
-        rebuilt = await asyncio.to_thread(local_images.find_rebuilt, existing.values())
+        builds = await asyncio.to_thread(local_images.find_builds, desired, existing)
     for name, spec in desired.items():
         stored = current_specs.get(name, api.ServiceSpec())
         keep_stored_form(spec, stored)
         # If the stored spec lacks the defaults, it may be an admin's, so the manager decides.
         if grants.with_defaults(stored, stored, settings.grants) == stored:
             spec.CopyFrom(grants.with_defaults(spec, stored, settings.grants))
-        if (current := existing.get(name)) is None:
-            continue
-        has_new_image = name in rebuilt and spec.task.container.image == stored.task.container.image
-        if has_new_image:
-            spec.annotations.labels[REPLACED_IMAGES] = rebuilt[name]
-        if has_new_image or stack.restarted_with[name] & changed:
-            spec.task.force_update += 1
-        if current.spec != manual_changes.keep(spec, current):
-            changed.add(name)
-            canaries.only_scales(current, spec)  # fail before any service is updated
+        current, build = existing.get(name), builds.get(name)
+        if current is not None:
+            if (build and build.is_rebuilt) or stack.restarted_with[name] & changed:
+                spec.task.force_update += 1
+            if current.spec != manual_changes.keep(spec, current):
+                changed.add(name)
+                canaries.only_scales(current, spec)  # fail before any service is updated
+        if build and spec.task != stored.task:  # The label alone must not run a job again.
+            build.record(spec)
     return desired
 
 
@@ -340,8 +339,10 @@ def desired_spec(
     if current is not None:
         secret_env.keep_formats(desired, current.spec)
         desired.task.force_update = current.spec.task.force_update
-        has_same_image = desired.task.container.image == current.spec.task.container.image
-        for key in (FILES_NODE, REPLACED_IMAGES) if has_same_image else (FILES_NODE,):
+        has_same_image = spec.task.container.image == current.spec.annotations.labels.get(
+            STACK_IMAGE
+        )
+        for key in (FILES_NODE, IMAGE_ID, REPLACED_IMAGES) if has_same_image else (FILES_NODE,):
             if key in current.spec.annotations.labels:
                 desired.annotations.labels[key] = current.spec.annotations.labels[key]
         if current.spec.task.container.HasField("pull_options"):

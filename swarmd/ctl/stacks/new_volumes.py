@@ -1,4 +1,4 @@
-"""Check that the containers that `deploy` adds to a cluster can find their existing data."""
+"""Check that the containers that are new to a cluster or a node can find their existing data."""
 
 import asyncio
 import os
@@ -57,6 +57,27 @@ async def check(
     ]
 
 
+async def require_on(
+    spec: api.ServiceSpec, get_node: Callable[[], Awaitable[api.Node]], clock: Clock
+) -> None:
+    """Raise FailedPreconditionError if a node lacks one of the service's named volumes."""
+    if images.is_host(spec.task.container.image):
+        return
+    # The engine creates a volume with options, such as a device, from those.
+    mounts = _data_mounts(spec, api.Mount.VOLUME)
+    names = {item.source for item in mounts if not item.volume_options.driver_config.options}
+    deadline = clock.monotonic() + _REPORT_SECONDS
+    while (node := (await get_node()).description).HasField("all_volumes"):
+        if not (missing := names.difference(node.all_volumes.names)):
+            return
+        if clock.monotonic() >= deadline:
+            raise FailedPreconditionError(
+                f"{node.hostname} has no volume {min(missing)}: copy the data to a volume with"
+                " this name, or use --empty to start without it"
+            )
+        await clock.sleep(1)
+
+
 def _may_miss_its_data(spec: api.ServiceSpec) -> bool:
     """Return whether it is a container with local data, and the scheduler chooses its node."""
     placement = spec.task.placement
@@ -99,4 +120,4 @@ def _hosts(members: Sequence[api.Node], volume: str) -> list[str]:
 
 
 def _list_unmanaged(client: Any) -> set[str]:
-    return set(docker_objects.unmanaged_volumes(client.volumes()["Volumes"] or ()))
+    return set(docker_objects.describe_volumes(client.volumes()).volumes)

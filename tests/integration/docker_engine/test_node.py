@@ -10,6 +10,7 @@ import pytest
 from docker import APIClient
 
 from swarmd import api
+from swarmd.ctl.stacks import local_images
 from swarmd.state.state_dir import StateDir
 from tests.support import builders
 from tests.support.cluster import RealNode, wait
@@ -209,13 +210,19 @@ def test_deployment_notices_a_local_image_that_was_built_again(node, dockerd, tm
     def build(version):
         with dockerd.client() as client:
             base = client.create_container(IMAGE, "true")
-            client.commit(base, "127.0.0.1:1/app", "latest", changes=f"ENV V={version}")
+            client.commit(
+                base, "127.0.0.1:1/app", "latest", changes=[f"ENV V={version}", "VOLUME /db"]
+            )
             client.remove_container(base)
 
     def deploy():
         output = Shell(node, tmp_path).run("deploy --name built", DOCKER_HOST=dockerd.address)
+        assert "would lose its anonymous volume at /db" in " ".join(output.split())
+        return "Nothing changed" in output, version()
+
+    def version():
         (pid,) = node.settled().values()
-        return "Nothing changed" in output, psutil.Process(pid).environ()["V"]
+        return psutil.Process(pid).environ()["V"]
 
     (tmp_path / "compose.yml").write_text(
         "services: {app: {image: '127.0.0.1:1/app', command: sleep 1000, network_mode: host,"
@@ -227,7 +234,24 @@ def test_deployment_notices_a_local_image_that_was_built_again(node, dockerd, tm
         first = client.inspect_image("127.0.0.1:1/app")["Id"]
         build(2)
         assert [(False, "2"), (True, "2")] == [deploy(), deploy()]
+        for name in ("built", "built_app"):
+            Shell(node, tmp_path).run(f"rollback {name}")
+            assert version() == "1"
+            assert (False, "2") == deploy()
         client.tag(first, "127.0.0.1:1/app")  # as on a node that did not get the new build
     restart = node.swarmd("restart", "built_app")
     assert (1, True) == (restart.returncode, "has replaced this node's build" in restart.stderr)
     assert (False, "1") == deploy()
+
+
+def test_rebuilt_image_is_noticed_without_a_local_container(dockerd, monkeypatch):
+    monkeypatch.setenv("DOCKER_HOST", dockerd.address)
+    own = {"com.docker.stack.image": IMAGE, "swarmd.image-id": "sha256:" + "1" * 64}
+    spec = api.ServiceSpec(annotations={"labels": own}, task={"container": {"image": IMAGE}})
+
+    def find():
+        return local_images.find_builds({"a": spec}, {"a": api.Service(id="far", spec=spec)})["a"]
+
+    assert (True, ()) == (find().is_rebuilt, find().replaced)
+    find().record(spec)
+    assert not find().is_rebuilt

@@ -266,6 +266,26 @@ def test_deployment_does_not_run_a_regrouped_program_twice(site):
     wait(lambda: len(site.states()) == 1, "a single copy")
 
 
+@pytest.mark.parametrize("change", ["edit", "removal"])
+def test_rollback_does_not_start_a_program_without_autostart(site, change):
+    script = "command=sh -c 'echo {} >>DIR/runs'\nautorestart=false\nstartsecs=0\nautostart=false"
+    site.programs(web=SLEEP, once=script.format(1))
+    site.deploy()
+    site.programs(once=script.format(2))
+    site.ctl("update")
+    site.ctl("start once")
+    site.wait(once="EXITED")
+    if change == "removal":
+        site.write("once", "")
+        site.ctl("update")
+    site.shell.run("rollback supervisor")
+    assert site.read("runs").split() == ["2"]
+    site.wait(once="STOPPED")
+    site.ctl("start once")
+    site.wait(once="EXITED")
+    assert site.read("runs").split() == ["2", "1" if change == "edit" else "2"]
+
+
 def test_failed_deployment_keeps_earlier_updates(site):
     site.programs(web=f"{SLEEP}environment=V=1", old=SLEEP)
     site.deploy()

@@ -1,10 +1,13 @@
 """The checks of the volumes of new containers on several nodes."""
 
+import contextlib
+
 import pytest
 
-from swarmd import api
+from swarmd import api, docker_objects
 from swarmd.ctl.stacks import new_volumes
 from swarmd.errors import FailedPreconditionError
+from workers.agent.executors.docker import description
 
 EXTERNAL = {"type": "VOLUME", "source": "data"}
 OWN = EXTERNAL | {"volume_options": {"labels": {"com.docker.stack.namespace": "shop"}}}
@@ -67,3 +70,22 @@ async def test_bind_mount_on_this_host_selects_its_node(tmp_path):
     cluster = Cluster(a=999, b=999)
     assert [] == await cluster.check({"type": "BIND", "source": str(tmp_path)})
     assert cluster.spec.annotations.labels["swarmd.files-node"] == "a"
+
+
+@pytest.mark.parametrize(("copied_at", "seconds"), [(0, 0), (15, 15), (None, 0), (999, 25)])
+async def test_move_needs_the_volume_on_a_node_that_reports_them(copied_at, seconds):
+    cluster = Cluster()
+
+    async def get_node():
+        node = api.Node()
+        if copied_at is not None:
+            volume = {"Name": "data", "Driver": "local", "Labels": OWN["volume_options"]["labels"]}
+            listing = {"Volumes": [volume] if cluster.seconds >= copied_at else None}
+            description.describe(node.description, docker_objects.describe_volumes(listing))
+        return node
+
+    spec = api.ServiceSpec(task={"container": {"image": "postgres", "mounts": [OWN]}})
+    refusal = pytest.raises(FailedPreconditionError, match="has no volume data")
+    with refusal if copied_at == 999 else contextlib.nullcontext():
+        await new_volumes.require_on(spec, get_node, cluster)
+    assert seconds == cluster.seconds

@@ -1,10 +1,11 @@
 """Restore revisions of services and stacks."""
 
+import copy
 from collections.abc import Collection, Mapping, Sequence
 from random import Random
 
 from swarmd import api
-from swarmd.api import services, times
+from swarmd.api import labels, services, tasks, times
 from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import (
@@ -233,10 +234,16 @@ def _restore(
     note: RevisionNote,
     target: Deployment.Checkpoint,
 ) -> bool:
+    revision = _with_own_build(tx, revision, service)
     if not revisions.is_same(revision.spec, service.spec):
         spec = _with_state(
             _released(revisions.restored_spec(revision.spec, service), service), target
         )
+        was_running = note.cause == RevisionNote.AUTOMATIC_ROLLBACK or services.update_paused(
+            service
+        )
+        if not was_running and service_history.is_manual_run_over(tx, service):
+            spec = stopping.stopped(spec)
         # Tasks are compared by version, and an earlier service of this name had its own versions.
         is_own = revision.service_id == service.id
         unused = api.Version(index=services.next_spec_version(service))
@@ -251,6 +258,22 @@ def _restore(
         return service_writes.resume_rollback(tx, service.id, note)
     service_writes.set_spec(tx, service, spec, note)
     return True
+
+
+def _with_own_build(tx: ReadTx, revision: Revision, service: api.Service) -> Revision:
+    """Name the revision's image by its ID, if a later deployment found another under its tag."""
+    old, new = revision.spec.annotations.labels, service.spec.annotations.labels
+    image_id, tag = old.get(labels.IMAGE_ID), revision.spec.task.container.image
+    if not image_id or not tag == old.get(labels.STACK_IMAGE) == new.get(labels.STACK_IMAGE):
+        return revision
+    if new.get(labels.IMAGE_ID, image_id) == image_id != service.spec.task.container.image:
+        return revision
+    result = copy.deepcopy(revision)
+    result.spec.task.container.image = image_id
+    wanted = filter(tasks.is_wanted, tx.tasks.find(by.service(service.id)))
+    if any(task.spec_version == revision.spec_version for task in wanted):  # it may have restarted
+        result.spec_version.index = services.next_spec_version(service)
+    return result
 
 
 def _released(spec: api.ServiceSpec, service: api.Service) -> api.ServiceSpec:

@@ -74,10 +74,10 @@ def left_behind(tx: ReadTx, task: api.Task) -> str:
 
 
 def mark_loss(tx: ReadTx, task: api.Task) -> None:
-    """Label a newly assigned task if a failure has separated it from a named volume.
+    """Label a newly assigned task if a failure has separated it from its data.
 
-    A path does not count, because it may be shared storage. With `swarmd.pin` set to false, the
-    user has accepted the loss.
+    A path that several replicas use does not count, because it is probably shared storage. With
+    `swarmd.pin` set to false, the user has accepted the loss.
     """
     source = tx.nodes.get(node_id(tx, task))
     if source is None or nodes.is_drained(source) or not is_in_outage(task, source):
@@ -85,7 +85,11 @@ def mark_loss(tx: ReadTx, task: api.Task) -> None:
     if labels.PIN in task.service_annotations.labels or not fit.satisfies(task.spec, source):
         return
     names = {item.source for item in task.spec.container.mounts if item.type == api.Mount.VOLUME}
-    if names.intersection(traits.local_data(task)) and (text := left_behind(tx, task)):
+    service = tx.services.get(task.service_id)
+    is_single = service is not None and service.spec.replicated.replicas == 1
+    if (is_single or names.intersection(traits.local_data(task))) and (
+        text := left_behind(tx, task)
+    ):
         TaskLabel.LEFT_DATA.write(task, text)
 
 

@@ -400,7 +400,7 @@ async def test_replica_without_its_volume_is_a_problem_until_the_user_decides(cl
     [
         ({}, {"availability": "DRAIN"}),
         ({"labels": {"swarmd.pin": "false"}}, {"state": "DOWN"}),
-        ({"mount": BIND}, {"state": "DOWN"}),
+        ({"mount": NFS}, {"state": "DOWN"}),
     ],
 )
 async def test_intended_move_is_no_problem(cluster, fields, node):
@@ -416,3 +416,11 @@ async def test_new_replica_starts_on_the_node_whose_files_were_deployed(cluster)
     wiki.spec.task.container.mounts.add(**BIND)
     await cluster.deploy(wiki)
     assert ["a"] == cluster.locations(wiki)
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+async def test_path_that_stays_behind_is_a_problem_for_a_single_replica(cluster, replicas):
+    db = await deploy(cluster, BIND, replicas=replicas)
+    await cluster.set_node("a", state="DOWN")
+    await cluster.advance(16)
+    assert (replicas == 1) == ("(/srv/db) stays behind on a" in problem(cluster, db))

@@ -32,11 +32,17 @@ def from_info(
 def describe(description: api.NodeDescription, addition: api.NodeDescription) -> None:
     """Add the engine's description; the node's own options take precedence."""
     description.engine.MergeFrom(addition.engine)
-    description.volumes.extend(addition.volumes)
+    add_volumes(description, addition)
     known = {_kind(resource) for resource in description.resources.generic}
     description.resources.generic.extend(
         resource for resource in addition.resources.generic if _kind(resource) not in known
     )
+
+
+def add_volumes(description: api.NodeDescription, source: api.NodeDescription) -> None:
+    description.volumes.extend(source.volumes)
+    if source.HasField("all_volumes"):
+        description.all_volumes.MergeFrom(source.all_volumes)
 
 
 def _builtin_plugins(info: Mapping[str, Any]) -> Iterable[tuple[str, str]]:

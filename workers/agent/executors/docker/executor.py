@@ -119,7 +119,7 @@ class DockerExecutor:
             async with time_limit(None if cached is None else _DESCRIBE_SECONDS):
                 info = await self._engine.call(lambda client: client.info())
                 addition = description.from_info(info, await self._managed_plugins())
-                addition.volumes[:] = await self._unmanaged_volumes(cached)
+                description.add_volumes(addition, await self._list_volumes(cached))
                 if (info.get("Swarm") or {}).get("NodeID"):
                     labeled = await self._containers(anonymous_volumes.SERVICE_LABEL)
                     running = (item for item in labeled if item["State"] == "running")
@@ -241,14 +241,14 @@ class DockerExecutor:
                 lambda client: client.remove_container(container_id, v=True, force=True)
             )
 
-    async def _unmanaged_volumes(self, cached: api.NodeDescription | None) -> list[str]:
+    async def _list_volumes(self, cached: api.NodeDescription | None) -> api.NodeDescription:
         try:
             async with time_limit(_DESCRIBE_SECONDS / 2):  # The engine waits for volume plugins.
                 listing = await self._engine.call(lambda client: client.volumes())
         except (ExecutorError, TimeoutError) as error:
             log.debug("cannot list the engine's volumes", extra=fields(reason=error))
-            return list(cached.volumes) if cached else []
-        return docker_objects.unmanaged_volumes(listing.get("Volumes") or ())
+            return cached or api.NodeDescription()
+        return docker_objects.describe_volumes(listing)
 
     async def _managed_plugins(self) -> list[dict[str, Any]]:
         try:
