@@ -133,6 +133,7 @@ LABELS = [
     (TaskLabel.EXCLUSIVE, "swarmd.exclusive", "85.000", 85.0),
     (TaskLabel.FAILURE_HOOK, "swarmd.aftermath", "true", True),
     (TaskLabel.PREVIOUS_NODE, "swarmd.previous-node", "n1", "n1"),
+    (TaskLabel.LEFT_DATA, "swarmd.left-data", "db stays on n1", "db stays on n1"),
     (TaskLabel.DATA, "swarmd.data", "db.1", "db.1"),
     (TaskLabel.DATA_STAMP, "swarmd.data-stamp", "{}", "{}"),
     (TaskLabel.HOST, "swarmd.host", "n1", "n1"),

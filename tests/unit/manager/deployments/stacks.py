@@ -122,6 +122,11 @@ class Stacks(Releases):
         await self.settle()
         return await self.begin_wait(kind, service=service, **fields)
 
+    async def begin_operation(self, action, **targets):
+        key = ids.new_id(Random(self.store.version))
+        request = messages.StartOperationRequest(id=key, action=action, **targets)
+        return (await self.deployments.StartOperation(request, client())).deployment
+
     async def begin_removal(self, **fields):
         request = messages.StartRemovalRequest(id=ids.new_id(self._ids), stacks=["shop"], **fields)
         response = await self.deployments.StartRemoval(request, client())

@@ -7,7 +7,6 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import rollbacks
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration, report
-from tests.unit.manager.deployments.test_operations import begin
 
 
 @pytest.mark.parametrize(
@@ -43,7 +42,7 @@ async def test_release_that_has_only_crashed_is_not_restored(plane, first_run, r
     assert Deployment.SUCCEEDED == (await plane.run(member("web", 2, replicas=1))).state
     await plane.wait(first_run)
     await keep_crashing(plane, 7, 40)
-    await begin(plane, Deployment.RESTART, service_ids=[plane.service().id])
+    await plane.begin_operation(Deployment.RESTART, service_ids=[plane.service().id])
     await keep_crashing(plane, 7, 60)
     plane.broken.add(("web", 3))
     await plane.run(member("web", 3, replicas=1), rollback_on_failure=True)
@@ -61,7 +60,7 @@ async def test_restart_fails_if_the_program_crashes_soon(plane, was_crashing, up
     spec.update.monitor.FromSeconds(2)
     await plane.run(spec)
     await keep_crashing(plane, 7 if was_crashing else 99, 30)
-    restart = await begin(plane, Deployment.RESTART, service_ids=[plane.service().id])
+    restart = await plane.begin_operation(Deployment.RESTART, service_ids=[plane.service().id])
     await keep_crashing(plane, uptime, 60)
     assert state == plane.get(restart).state
 

@@ -1,33 +1,22 @@
 """Stops, starts and restarts that the leader stores and runs."""
 
-from random import Random
-
 import pytest
 
-from swarmd import ids
 from swarmd.api import labels, tasks
 from swarmd.api.protos.deployments_pb2 import (
     Deployment,
     ListDeploymentsRequest,
-    StartOperationRequest,
 )
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import by
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration, release
-from tests.unit.manager.history.releases import client
 
 STOP, START, RESTART = Deployment.STOP, Deployment.START, Deployment.RESTART
 
 
-async def begin(plane, action, **targets):
-    key = ids.new_id(Random(plane.store.version))
-    request = StartOperationRequest(id=key, action=action, **targets)
-    return (await plane.deployments.StartOperation(request, client())).deployment
-
-
 async def operate(plane, action, **targets):
-    result = await plane.finish(await begin(plane, action, **targets))
+    result = await plane.finish(await plane.begin_operation(action, **targets))
     assert result.state == Deployment.SUCCEEDED, result.cause
     return result
 
@@ -60,7 +49,7 @@ async def test_restart_of_a_broken_replica_fails_and_spares_the_other(plane):
     await plane.run(member("web", 1, replicas=2))
     before = running(plane)
     plane.behaviour = lambda task: State.RUNNING if task.id in before.values() else State.FAILED
-    result = await plane.finish(await begin(plane, RESTART, task_ids=[before[2]]))
+    result = await plane.finish(await plane.begin_operation(RESTART, task_ids=[before[2]]))
     assert result.cause.startswith("web: failed to start: web.2")
     assert running(plane) == {1: before[1]}
 
@@ -86,7 +75,9 @@ async def test_restart_does_not_roll_out_a_release_whose_migration_failed(plane)
 async def test_new_leader_finishes_an_ordered_stop(plane):
     await plane.run(member("db", 1), member("web", 1, {labels.DEPENDS_ON: "db"}))
     await plane.stop()
-    operation = await begin(plane, STOP, service_ids=[plane.service(n).id for n in ("db", "web")])
+    operation = await plane.begin_operation(
+        STOP, service_ids=[plane.service(n).id for n in ("db", "web")]
+    )
     assert plane.service("db").spec.replicated.replicas == 1
     await plane.start_leader()
     await plane.connect("a")
@@ -97,7 +88,7 @@ async def test_new_leader_finishes_an_ordered_stop(plane):
 async def test_unknown_target_changes_nothing(plane):
     await plane.run(member("web", 1))
     with pytest.raises(NotFoundError):
-        await begin(plane, STOP, stacks=["shop"], service_ids=["gone"])
+        await plane.begin_operation(STOP, stacks=["shop"], service_ids=["gone"])
     assert plane.service().spec.replicated.replicas == 1
 
 
@@ -115,7 +106,7 @@ async def test_stop_succeeds_if_a_waiting_deployment_follows_at_once(plane):
     plane.slow.add(("migrate", 1))
     await plane.cancel(await plane.begin(*release(1)))
     await plane.stop()
-    operation = await begin(plane, STOP, service_ids=[plane.service("migrate").id])
+    operation = await plane.begin_operation(STOP, service_ids=[plane.service("migrate").id])
     await plane.apply(release(2)[0])
     await plane.start_leader()
     await plane.connect("a")
@@ -131,7 +122,7 @@ async def test_one_replica_of_a_stopped_service_starts_alone(plane):
     web = [plane.service("web").id]
     await operate(plane, STOP, service_ids=web)
     with pytest.raises(FailedPreconditionError, match="only replicas 1 to 3"):
-        await begin(plane, START, service_ids=web, slots=[4])
+        await plane.begin_operation(START, service_ids=web, slots=[4])
     await operate(plane, START, service_ids=web, slots=[2])
     await plane.stop()
     await plane.start_leader()
@@ -179,10 +170,10 @@ async def test_restart_of_a_scheduled_job_follows_its_overlap_policy(plane, over
     await plane.run(job)
     plane.slow.add(("report", 1))
     target = {"service_ids": [plane.service("report").id]}
-    first = await begin(plane, RESTART, **target)
+    first = await plane.begin_operation(RESTART, **target)
     await plane.wait(10)
     (task,) = plane.running(plane.service("report"))
-    second = await begin(plane, RESTART, **target)
+    second = await plane.begin_operation(RESTART, **target)
     await plane.wait(10)
     assert waits == (task.id in running(plane, "report").values())
     if waits:
