@@ -162,6 +162,8 @@ def _format(field: Any, value: Any) -> str | None:
         return None
     if field.enum_type is not None and value in field.enum_type.values_by_number:
         return str(field.enum_type.values_by_number[value].name).lower().replace("_", "-")
+    if field.containing_type is api.FileTarget.DESCRIPTOR and field.name == "mode":
+        return f"{value:04o}"
     if not isinstance(value, Message):
         return str(value).lower() if isinstance(value, bool) else str(value)
     if not _is_value(field):

@@ -24,6 +24,11 @@ def secret(name, **file):
         (spec({"env": ["A=1", "B=2"]}), spec({"env": ["B=2"]}), ("env A", "(hidden)", None)),
         (spec(secret("key")), spec(secret("key.2")), ("secret key", "key", "key.2")),
         (spec(secret("key")), spec(secret("key", uid="7")), ("secret key file.uid", None, "7")),
+        (
+            spec(secret("key", mode=0o444)),
+            spec(secret("key", mode=0o400)),
+            ("secret key file.mode", "0444", "0400"),
+        ),
         (spec(), spec(task={"restart": {}}), ("restart.condition", "any", "none")),
         (spec(), spec({"stop_grace_period": {}}), ("stop_grace_period", "10s", "0s")),
         (spec(), spec({"init": {}}), ("init", None, "false")),
