@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from swarmd import api
 from swarmd.api import defaults, labels, services, tasks, times
 from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
@@ -221,7 +222,7 @@ class Tracker:
         current = self.statuses.read(tx, deployment, now, self._monotonic)
         for member, status in excuses.apply(tx, deployment, current):
             statuses[member.name] = status
-            verdict = self._confirm(tx, member, status, now)
+            verdict = self._confirm(tx, deployment, member, status, now)
             if verdict is Verdict.CONVERGED and _is_on_trial(tx, deployment, status, now):
                 verdict = Verdict.WAITING
             if verdict is Verdict.CONVERGED:
@@ -247,13 +248,18 @@ class Tracker:
             return False
         return has_crashed_since(tx, status.service, converged_at, now)
 
-    def _confirm(self, tx: ReadTx, member: Member, status: Status, now: float) -> Verdict:
+    def _confirm(
+        self, tx: ReadTx, deployment: Deployment, member: Member, status: Status, now: float
+    ) -> Verdict:
         """Return the verdict once it has lasted for the monitor period, and WAITING until then."""
         service, progress = status.service, status.progress
-        value = progress.verdict, progress.task_ids
+        is_unobserved = _awaits_agent(tx, status, times.seconds(deployment.since))
+        value = progress.verdict, progress.task_ids, is_unobserved
         age = self._age(member.name, "verdict", value, lambda: _uptime(tx, status, now))
         if progress.is_final or progress.verdict is Verdict.WAITING:
             return progress.verdict
+        if is_unobserved:
+            return Verdict.WAITING
         if progress.verdict is Verdict.FAILED and start_order.unmet_dependencies(tx, service):
             return Verdict.WAITING  # its old version has failed, and the new one has to wait
         if not member.change and has_stayed_up(tx, status, now):
@@ -297,6 +303,15 @@ def _is_on_trial(tx: ReadTx, deployment: Deployment, status: Status, now: float)
         is_change = deployment.action == Deployment.SERVICE_CHANGE
         is_watched = is_change and bool(deployment.checkpoint.revision)
     return is_watched and _uptime(tx, status, now) < _TRIAL_SECONDS
+
+
+def _awaits_agent(tx: ReadTx, status: Status, since: float) -> bool:
+    """Return whether a service seems to have converged, but a new task's node cannot report."""
+    task_ids = status.progress.task_ids if status.progress.verdict is Verdict.CONVERGED else ()
+    current = filter(None, map(tx.tasks.get, task_ids))
+    node_ids = {task.node_id for task in current if tasks.since(task) >= since}
+    hosts = filter(None, map(tx.nodes.get, node_ids))
+    return any(node.status.state == api.NodeStatus.State.UNKNOWN for node in hosts)
 
 
 def _uptime(tx: ReadTx, status: Status, now: float) -> float:

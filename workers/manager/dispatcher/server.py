@@ -36,6 +36,7 @@ from workers.manager.dispatcher.assignments import (
     assigned_ids,
 )
 from workers.manager.dispatcher.concurrency import ConcurrencyLimit
+from workers.manager.dispatcher.disconnects import Disconnects
 from workers.manager.dispatcher.heartbeats import (
     DEFAULT_PERIOD_SECONDS,
     GRACE_PERIODS,
@@ -120,6 +121,9 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         self._orphans = Orphans(store, clock)
         self._updates = StatusUpdates(store, clock, rng, node_id)
         self._session_feeds = Feeds()
+        self._disconnects = Disconnects(
+            store, clock, self._sessions, self._session_feeds, self._updates
+        )
         self._task_feeds = Feeds()
         self._running = asyncio.Event()
         self._leases = Leases(store, clock, self.serving_clock)
@@ -148,6 +152,7 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
                 group.create_task(self._orphans.run())
                 group.create_task(self._leases.run())
                 group.create_task(self._mass_failure.run())
+                group.create_task(self._disconnects.run())
                 group.create_task(self._expire())
                 self._running.set()
                 await self._watch(watcher)
@@ -175,8 +180,8 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
             async for session_id in self._clones.reject(node_id, host, original):
                 yield self._build_session_message(context, session_id)
         phase = shutdown.from_metadata(context.invocation_metadata())
-        session_id = await self._register(node_id, request, host, phase)
-        with self._session_feeds.open(node_id) as feed:
+        with self._disconnects.open_stream(node_id) as feed:
+            session_id = await self._register(node_id, request, host, phase)
             while True:
                 async with self._limit:
                     self._check_session(node_id, session_id)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from swarmd.api import labels, tasks
+from swarmd.api import labels, nodes, services, tasks
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import rollbacks
 from tests.unit.manager.control_plane import State
@@ -72,3 +72,35 @@ async def test_schedule_whose_runs_have_only_failed_is_not_restored(plane):
         await plane.wait(65)
     history = await plane.history("report")
     assert 1 == rollbacks.choose(plane.service("report"), history.revisions).number
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+@pytest.mark.parametrize("crashes", [False, True])
+async def test_outcome_waits_for_an_agent_that_has_exited(plane, is_new, crashes):
+    if not is_new:
+        await plane.run(member("web", 1, replicas=1))
+    deployment = await plane.begin(member("web", 2, replicas=1))
+    await plane.settle()
+    (task,) = plane.running(plane.service())
+    await plane.agents.pop("a").session.aclose()
+    for _ in range(10):
+        await plane.advance(1)
+    assert Deployment.RUNNING == plane.get(deployment).state
+    assert not services.update_completed(plane.service())
+
+    await plane.connect("a")
+    if crashes:
+        plane.broken.add(("web", 2))
+        await plane.report(task, State.FAILED)
+    expected = Deployment.FAILED if crashes else Deployment.SUCCEEDED
+    assert expected == (await plane.finish(deployment)).state
+
+
+async def test_node_stays_ready_if_its_agent_reconnects_at_once(plane):
+    await plane.begin(member("web", 1, replicas=1))
+    await plane.settle()
+    agent = plane.agents["a"]
+    await agent.session.aclose()
+    await agent.register(agent.session_id)
+    await plane.wait(5)
+    assert nodes.is_ready(plane.node("a"))
