@@ -145,7 +145,10 @@ def _compare_references(kind: str, old: Any, new: Any) -> Iterator[Difference]:
             yield change
             continue
         for detail in _compare_messages("", before[change.key], after[change.key]):
-            yield detail._replace(setting=kind, key=f"{change.key} {detail.setting}")
+            values = detail.old, detail.new
+            if detail.setting == "file.mode":
+                values = f"{before[change.key].file.mode:04o}", f"{after[change.key].file.mode:04o}"
+            yield Difference(kind, f"{change.key} {detail.setting}", *values)
 
 
 def _compare_lists(setting: str, field: Any, old: Any, new: Any) -> Iterator[Difference]:
@@ -162,8 +165,6 @@ def _format(field: Any, value: Any) -> str | None:
         return None
     if field.enum_type is not None and value in field.enum_type.values_by_number:
         return str(field.enum_type.values_by_number[value].name).lower().replace("_", "-")
-    if field.containing_type is api.FileTarget.DESCRIPTOR and field.name == "mode":
-        return f"{value:04o}"
     if not isinstance(value, Message):
         return str(value).lower() if isinstance(value, bool) else str(value)
     if not _is_value(field):
