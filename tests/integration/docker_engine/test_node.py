@@ -206,6 +206,7 @@ def test_copied_state_directory_leaves_the_containers_alone(dockerd: Dockerd) ->
         assert original.swarmd("leave", "--force").returncode == 0
 
 
+@pytest.mark.timeout(300)
 def test_deployment_notices_a_local_image_that_was_built_again(node, dockerd, tmp_path):
     def build(version):
         with dockerd.client() as client:
@@ -226,13 +227,18 @@ def test_deployment_notices_a_local_image_that_was_built_again(node, dockerd, tm
 
     (tmp_path / "compose.yml").write_text(
         "services: {app: {image: '127.0.0.1:1/app', command: sleep 1000, network_mode: host,"
-        " stop_signal: SIGKILL, deploy: {update_config: {monitor: 100ms}}}}"
+        " stop_signal: SIGKILL,"
+        " deploy: {update_config: {monitor: 100ms}, restart_policy: {delay: 0s}}}}"
     )
     build(1)
     assert [(False, "1"), (True, "1")] == [deploy(), deploy()]
     with dockerd.client() as client:
         first = client.inspect_image("127.0.0.1:1/app")["Id"]
         build(2)
+        (crashed,) = node.settled().values()
+        psutil.Process(crashed).kill()
+        wait(lambda: set(node.settled().values()) - {crashed}, "the replacement")
+        assert version() == "1"
         assert [(False, "2"), (True, "2")] == [deploy(), deploy()]
         for name in ("built", "built_app"):
             Shell(node, tmp_path).run(f"rollback {name}")

@@ -301,7 +301,7 @@ class DockerController:
             await self._calls.run(probe, paths)  # A container that waits for one cannot be removed.
         if not (await self._exists() and await self._reuse_container(spec)):
             async with self._context.images.provide(spec):
-                await images.check_build(self._engine, self._task)
+                spec.image = await images.choose_build(self._engine, self._task)
                 with self._context.networks.reserve(self._dependencies.networks):
                     for network in self._dependencies.networks:
                         await self._context.networks.ensure(network)
