@@ -28,6 +28,7 @@ from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.settings import options as service_options
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_named, list_stack_objects, list_tasks
+from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped, warn_wrapped
 from swarmd.ctl.rollout.following import follow
 from swarmd.ctl.rollout.options import Options
@@ -56,6 +57,7 @@ from swarmd.system.units import show_unit, systemctl
 _DEPLOY_SECONDS: Final = 120.0  # in addition to the longest startsecs
 _START_SECONDS: Final = 20.0
 _SETTLE_SECONDS: Final = 3.0  # in which supervisord rejects its files
+_RESTART_SECONDS: Final = 2.0  # between the two requests of a restart
 _POLL_SECONDS: Final = 0.1
 
 
@@ -172,6 +174,13 @@ async def _report_early_exits(control: Control, names: Iterable[str], ignored: s
 def _find_exceptions(plan: Plan) -> dict[str, list[int]]:
     """Return the slots to run of each program that was failing, or stopped or started by hand."""
     infos, exceptions = _list_old_processes(plan), {}
+    while names := [name for (_, name), info in infos.items() if _is_stopping(info)]:
+        # Only its next state shows whether a program is being stopped or restarted.
+        _say(f"Waiting for {words.listed(names)} to stop")
+        while any(map(_is_stopping, _list_old_processes(plan).values())):
+            time.sleep(_POLL_SECONDS)
+        time.sleep(_RESTART_SECONDS)
+        infos = _list_old_processes(plan)
     for group, specs in programs.by_group(plan.stack.services.values()).items():
         for spec in specs:
             own = {item.slot: infos.get((group, item.name), {}) for item in programs.members(spec)}
@@ -179,12 +188,16 @@ def _find_exceptions(plan: Plan) -> dict[str, list[int]]:
                 slots = [slot for slot, info in own.items() if info.get("state") in RUNNING_STATES]
                 is_usual = not slots
             else:
-                stopped = (ProcessStates.STOPPED, ProcessStates.STOPPING)
-                slots = [slot for slot, info in own.items() if info.get("state") not in stopped]
+                stopped = ProcessStates.STOPPED
+                slots = [slot for slot, info in own.items() if info.get("state") != stopped]
                 is_usual = slots == list(own) and not any(i.get("spawnerr") for i in own.values())
             if not is_usual:
                 exceptions[spec.annotations.name] = slots
     return exceptions
+
+
+def _is_stopping(info: dict[str, Any]) -> bool:
+    return bool(info.get("state") == ProcessStates.STOPPING)
 
 
 def _list_old_processes(plan: Plan) -> dict[tuple[str, str], dict[str, Any]]:

@@ -1,6 +1,7 @@
 """Replace a running supervisord with one command, and go back."""
 
 import socket
+from subprocess import PIPE, STDOUT
 
 import psutil
 import pytest
@@ -103,6 +104,20 @@ def test_one_side_runs_after_the_client_is_killed(site, web, moves):
     site.deploy("--dry-run")  # waits for the move
     site.wait(web="RUNNING", slow="RUNNING")
     assert site.is_swarmd() == moves == bool(site.node.task_processes())
+
+
+@pytest.mark.parametrize(("verb", "state"), [("restart", "RUNNING"), ("stop", "STOPPED")])
+def test_command_in_progress_decides_the_state_of_its_program(site, verb, state):
+    site.programs(web=SLEEP, slow=SLOW)
+    site.start_supervisord()
+    site.settle()
+    with site.popen(f"{verb} slow"):
+        wait((site.directory / "stopping").exists, "the stop")
+        with site.shell.popen("deploy supervisord.conf", stdout=PIPE, stderr=STDOUT) as client:
+            next(line for line in client.stdout if line.startswith(("Waiting", "Stopping")))
+            (site.directory / "go").touch()
+            assert "Replaced supervisord" in client.stdout.read()
+    site.wait(web="RUNNING", slow=state)
 
 
 @pytest.mark.parametrize("code", [0, 1])
