@@ -55,7 +55,7 @@ def choose(service: api.Service, history: Sequence[Revision]) -> Target:
         raise FailedPreconditionError(
             f"service {name} has no earlier revision that worked: {_advice(name)}"
         )
-    target = candidates[-1]
+    target = history[-1] if _has_undone_scale(service) else candidates[-1]
     if revisions.is_same(target.spec, service.spec):
         older = [
             item.number for item in candidates if not revisions.is_same(item.spec, target.spec)
@@ -82,6 +82,12 @@ def check_previous(service: api.Service, history: Sequence[Revision]) -> None:
             f"cannot roll back service {name}: its previous spec is revision {previous.number},"
             f" which has failed; {_advice(name)}"
         )
+
+
+def _has_undone_scale(service: api.Service) -> bool:
+    """Return whether a started program's last change was a replica count that failed."""
+    is_started = labels.STARTED_BY in service.spec.annotations.labels
+    return is_started and stopping.started(service.previous_spec) == stopping.started(service.spec)
 
 
 def _previous_revision(service: api.Service, history: Sequence[Revision]) -> Revision | None:

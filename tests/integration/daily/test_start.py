@@ -146,6 +146,14 @@ def test_failed_change_is_rolled_back(node, shell, mistake):
     assert "Nothing changed" in shell.run("start app -- flock -n lock sleep 1d")
 
 
+def test_rollback_after_a_failed_replica_count_changes_nothing(node, shell):
+    for value in "12":
+        shell.run(f"start app --env A={value} -- flock -n lock sleep 1d")
+    shell.run("start app --replicas 2 -- flock -n lock sleep 1d", 1)
+    assert "Nothing to roll back" in shell.run("rollback app")
+    assert variables(node, "A") == ["2"]
+
+
 def test_program_that_never_worked_is_corrected_step_by_step(node, shell):
     assert "correct this command" in shell.run("start app -- sleep typo", 1)
     assert "rolled back" not in shell.run("start app --env A=1 -- sleep other", 1)

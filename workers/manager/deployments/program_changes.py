@@ -5,7 +5,7 @@ from swarmd.api import labels, services
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.api.protos.revisions_pb2 import RevisionNote
-from swarmd.api.releases import spec_diff
+from swarmd.api.releases import revisions, spec_diff
 from swarmd.errors import FailedPreconditionError
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.control import env_formats, restore, service_writes
@@ -74,5 +74,10 @@ def roll_back(tx: WriteTx, deployment: Deployment, now: float) -> None:
     note.restored = deployment.restored = deployment.checkpoint.revision
     service = service_writes.get_service(tx, service_id)
     restore.restore_service(tx, service, note, deployment.checkpoint)
+    restored = tx.services.copy(service_id)
+    if revisions.is_same(restored.previous_spec, restored.spec):
+        # The history has no replica counts, so only this shows that there is nothing more to undo.
+        restored.previous_spec.CopyFrom(restored.spec)
+        tx.services.update(restored)
     member = deployment.rollback_members.add(change=Deployment.RESTORE, is_named=True, halted=True)
     changes.observe(tx, member, service_writes.get_service(tx, service_id))
