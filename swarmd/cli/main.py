@@ -13,7 +13,7 @@ from typing import Any, Final
 import click
 from click.core import ParameterSource
 
-from swarmd import __version__
+from swarmd import __version__, locations
 from swarmd.cli import node_selection
 from swarmd.command_line.click_extensions import AliasedGroup, LazyCommand
 from swarmd.command_line.shell_completion import completion_command
@@ -86,6 +86,9 @@ class RootGroup(AliasedGroup):
             return super().invoke(ctx)
         except PermissionError as error:
             message = f"{error.filename} belongs to another user: run this as that user (sudo)"
+            if str(error.filename).startswith(f"{locations.SYSTEM.state_dir}/"):
+                own = locations.personal().state_dir
+                message += f", or create a personal node with `mkdir -p {own}`"
             raise click.ClickException(message) from error
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

@@ -84,8 +84,10 @@ def describe_kept(stack: str, history: Sequence[StackRevision]) -> str:
         for item in history
         if item.number < release.number and item.outcome not in failed
     ]
+    origin = "" if release is current else f", which restored revision {release.number}"
     return (
         f"the last failed deployment left nothing to undo, so {stack} stays at revision"
-        f" {current.number}; to go further back, see `swarmctl stack history {stack}` and run"
+        f" {current.number}{origin}; to go further back, see"
+        f" `swarmctl stack history {stack}` and run"
         f" `swarmd rollback --to {earlier[-1] if earlier else 'REVISION'} {stack}`"
     )
