@@ -12,7 +12,9 @@ from swarmd.api.jobs.schedules import Overlap
 from swarmd.api.lifecycle import dependencies, manual_changes, stopping, switching
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory
-from swarmd.api.releases import canaries
+from swarmd.api.releases import canaries, revisions
+from swarmd.api.replicas.state import WORKING
+from swarmd.api.replicas.summary import Summary
 from swarmd.api.settings import options
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc.errors import from_status
@@ -29,6 +31,7 @@ from workers.manager.history import (
 )
 from workers.manager.orchestrators import manual_starts, start_order
 from workers.manager.placement import exclusive, unfinished_updates
+from workers.manager.states.facts import facts_of
 
 Member = Deployment.Member
 # A transaction must stay small and short. It stores each spec up to four times.
@@ -224,10 +227,17 @@ def needs_retry(tx: ReadTx, service: api.Service, now: float) -> bool:
         return False
     if dependencies.is_restored(service) or manual_starts.is_manual_script(service):
         return False
-    is_paused = services.update_paused(service) and unfinished_updates.is_unfinished(
-        tx, service, now
-    )
-    return is_paused or service_history.has_failed(tx, service, now)
+    if services.update_paused(service) and unfinished_updates.is_unfinished(tx, service, now):
+        return not _has_recovered_from_restart(tx, service, now)
+    return service_history.has_failed(tx, service, now)
+
+
+def _has_recovered_from_restart(tx: ReadTx, service: api.Service, now: float) -> bool:
+    """Return whether a paused update has only restarted the replicas, and they all work again."""
+    is_restart = revisions.is_same(service.previous_spec, service.spec)
+    if not is_restart or unfinished_updates.outdated(tx, service):
+        return False
+    return Summary(facts_of(tx, service, now)).state in WORKING
 
 
 def restore_stack(

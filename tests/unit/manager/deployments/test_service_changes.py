@@ -100,6 +100,19 @@ async def test_pause_from_which_the_service_has_recovered_fails_no_later_command
     assert (Deployment.SUCCEEDED, Deployment.NONE) == (result.state, result.members[0].change)
 
 
+async def test_deployment_leaves_a_service_alone_that_works_again_after_a_failed_restart(plane):
+    await plane.run(member("db", 1, replicas=1), member("web", 1))
+    db = plane.service("db")
+    restart = await plane.begin_operation(Deployment.RESTART, service_ids=[db.id])
+    await plane.settle()
+    await plane.crash(db)
+    assert Deployment.FAILED == (await plane.finish(restart)).state
+    await plane.wait(20)
+    before = plane.running(db)
+    result = await plane.run(member("db", 1, replicas=1), member("web", 2))
+    assert (Deployment.SUCCEEDED, before) == (result.state, plane.running(db))
+
+
 @pytest.mark.parametrize("state", [State.PREPARING, State.RUNNING])
 async def test_crash_that_the_agent_handled_without_a_manager_fails_the_update(plane, state):
     await plane.run(member("web", 1))
