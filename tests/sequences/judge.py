@@ -115,6 +115,10 @@ class Judge:
             listing = server.run("swarmctl deployment ls --format {{.State}}")
             if listing.status or {"running", "rolling back"} & set(listing.output.splitlines()):
                 raise _UnsettledError(f"an operation never ends\n{listing}")
+        if is_unattended and (names := _with_canary(worlds)):  # The list omits a canary's start.
+            messages = server.run(f"swarmctl service inspect {names}")
+            if "canary starting" in messages.output:
+                raise _UnsettledError(f"a canary never finishes its start\n{messages}")
         status = server.run("swarmd status --check")
         if server.programs != programs:
             raise _UnsettledError("the processes keep changing")
@@ -122,6 +126,11 @@ class Judge:
             running = describe(_replicas(programs))
             raise _UnsettledError(f"status disagrees\nrunning: {running}\n{status}")
         return confirmed
+
+
+def _with_canary(worlds: Sequence[World]) -> str:
+    names = {name for world in worlds for name, own in world.services.items() if own.canary}
+    return " ".join(f"shop_{name}" for name in sorted(names))
 
 
 def _agrees(status: Command, world: World, server: Server) -> bool:
