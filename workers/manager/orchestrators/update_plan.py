@@ -23,7 +23,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import conditions, defaults, labels, nodes, services, tasks, times
 from swarmd.api.conditions import UpdateCondition
-from swarmd.api.lifecycle import moves, reloads, task_restarts
+from swarmd.api.lifecycle import moves, node_loss, reloads, task_restarts
 from swarmd.api.replicas import failures, overlap, traits
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
@@ -276,7 +276,9 @@ class Rollout:
                 self._failed[task.id] = None
         elif not tasks.is_terminal(task):
             self.last_running[task.id] = None
-        elif self._has_failed(key, task, slot) and self._exited_early(task):
+        elif node_loss.is_unresolved_migration(task) or (  # no other task will show the outcome
+            self._has_failed(key, task, slot) and self._exited_early(task)
+        ):
             self._failed[task.id] = None
 
     def _crashed_unobserved(self, task: api.Task) -> bool:

@@ -87,7 +87,7 @@ async def test_deployment_that_starts_slowly_does_not_give_way(plane, has_node):
     for task in plane.desired(plane.service()) if has_node else ():
         status = api.TaskStatus(state=State.STARTING, err="waiting for its network")
         await plane.send(plane.agents["a"], task, status)
-    plane.agents.clear()
+    _connected = plane.agents.pop("a")  # It keeps its session, and reports nothing more.
     await plane.advance(1)
     await plane.cancel(deployment, only_if_blocked=True, for_rollback=True)
     assert (Deployment.RUNNING if has_node else Deployment.FAILED) == plane.get(deployment).state
