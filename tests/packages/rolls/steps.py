@@ -1,14 +1,19 @@
 """A workstation with SSH access to the servers, and a client behind a load balancer."""
 
 import contextlib
+import shutil
 from concurrent.futures import ThreadPoolExecutor, wait
 
 from tests.packages.examples.steps import WEB_APP
-from tests.packages.manual import ADDRESSES, CURL, blocks
+from tests.packages.manual import ADDRESSES, CURL, HAS_THREE_MANAGERS, POSTPONE_JOBS, blocks
+from tests.packages.procedures import UPGRADING
 from tests.packages.ssh_access import INSTALL_SSH, allow_login
+from tests.support.releases import build_release
 
-NEW_PACKAGE = "/srv/dist/swarmd_*.deb"
+OLD_PACKAGE, NEW_PACKAGE = "/srv/old/swarmd_*.deb", "/srv/dist/swarmd_*.deb"
 ROLL = "swarmctl node roll"
+(SWITCH,) = UPGRADING.blocks("Upgrade a cluster")
+VERSIONS = "swarmctl node ls --format '{{.EngineVersion}}'"
 _EXAMPLE = "/usr/share/doc/swarmd/docs/examples/web-app"
 _BALANCER = """#!/bin/sh
 echo "$1 $NODE_NAME" >>/run/balancer.log
@@ -46,6 +51,28 @@ def deploy_shop(cloud, server):
     server.check(f"cd {_EXAMPLE}/app; mkdir static; echo open >static/hours")
     assert '"orders":["book"]' in server.check(create_secrets + deploy + order)
     (cloud.client.tree / "ca.crt").write_text((server.tree / "root/ca.crt").read_text())
+
+
+def create_old_cluster(cloud, version, directory):
+    """Return three managers of a release, which run its example."""
+    source = build_release(version, directory)
+    template = cloud.add_server("template", "10.0.0.9")
+    shutil.copytree(source / "dist", template.tree / "srv/old")
+    template.check(f"""
+        apt update
+        apt install {OLD_PACKAGE} etcd-server
+        systemctl disable --now etcd
+        useradd --create-home ci
+    """)
+    node1, *others = servers = create_servers(cloud, template, "admin")
+    node1.check(f"{POSTPONE_JOBS}; swarmd start")
+    deploy_shop(cloud, node1)
+    token = node1.check("swarmctl cluster join-token -q manager")
+    for server in others:
+        server.check(f"swarmd start --join-addr {ADDRESSES[0]}:4242 --join-token {token}")
+    node1.wait(HAS_THREE_MANAGERS)
+    node1.check("swarmctl service scale shop_web=4; swarmctl role grant admin --user admin")
+    return servers
 
 
 def request(address, path="/"):

@@ -2,55 +2,34 @@
 
 import contextlib
 import re
-import shutil
 
 import pytest
 
 from swarmd import __version__
-from tests.packages.manual import ADDRESSES, HAS_THREE_MANAGERS, POSTPONE_JOBS
-from tests.packages.procedures import PACKAGE, UPGRADING
+from tests.packages.manual import ADDRESSES
+from tests.packages.procedures import PACKAGE
 from tests.packages.rolls.steps import (
     NEW_PACKAGE,
+    OLD_PACKAGE,
     ROLL,
-    create_servers,
-    deploy_shop,
+    SWITCH,
+    VERSIONS,
+    create_old_cluster,
     no_failed_requests,
     refusal,
     request,
     start_roll,
 )
 from tests.packages.ssh_access import allow_login
-from tests.support.releases import build_release
 
 pytestmark = [pytest.mark.usefixtures("stop_after_a_failure"), pytest.mark.timeout(1800)]
-OLD_VERSION, OLD_PACKAGE = "0.5.0", "/srv/old/swarmd_*.deb"
-(SWITCH,) = UPGRADING.blocks("Upgrade a cluster")
-VERSIONS = "swarmctl node ls --format '{{.EngineVersion}}'"
+OLD_VERSION = "0.5.0"
 
 
 @pytest.fixture(scope="module")
 def servers(cloud, tmp_path_factory):
-    source = build_release(OLD_VERSION, tmp_path_factory.mktemp("old"))
-    template = cloud.add_server("template", "10.0.0.9")
-    shutil.copytree(source / "dist", template.tree / "srv/old")
-    template.check(f"""
-        apt update
-        apt install {OLD_PACKAGE} etcd-server
-        systemctl disable --now etcd
-        useradd --create-home ci
-    """)
-    node1, *others = servers = create_servers(cloud, template, "admin")
-    node1.check(f"{POSTPONE_JOBS}; swarmd start")
-    deploy_shop(cloud, node1)
-    token = node1.check("swarmctl cluster join-token -q manager")
-    for server in others:
-        server.check(f"swarmd start --join-addr {ADDRESSES[0]}:4242 --join-token {token}")
-    node1.wait(HAS_THREE_MANAGERS)
-    node1.check("""
-        swarmctl service scale shop_web=4
-        swarmctl role grant admin --user admin
-        swarmctl role grant operator --user ci --stack shop
-    """)
+    servers = create_old_cluster(cloud, OLD_VERSION, tmp_path_factory.mktemp("old"))
+    servers[0].check("swarmctl role grant operator --user ci --stack shop")
     return servers
 
 
