@@ -19,7 +19,7 @@ SUITES = {
     "migration/from-supervisord.md": ["programs", "supervisor_package", "supervisor_site"],
     "operations/backup.md": ["procedures", "upgrade"],
     "operations/maintenance.md": ["rolls/reboots", "upgrade"],
-    "operations/upgrading.md": ["rolls/upgrades", "upgrade"],
+    "operations/upgrading.md": ["rolls/steps", "upgrade"],
     "reference/rolls.md": ["procedures", "upgrade"],
 }
 
