@@ -23,6 +23,7 @@ RELEASES: Final = {
     "0.4.0": "0b20e5c0",
     "0.5.0": "8a61b32c",
     "0.6.0": "8dec3d22",
+    "0.7.0": "9874b50c",
 }
 FIRST_RELEASE, *_, LAST_RELEASE = RELEASES.values()
 _SOURCE: Final = ("swarmd", "workers", "supervisord.conf")
