@@ -5,28 +5,21 @@ The agent has already resolved all names.
 
 import fcntl
 import os
-import resource
 import signal
 import stat
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple, Self
 
-from swarmd.system import landlock, namespaces
-from swarmd.system.libc import LIBC, closerange, kill_on_parent_exit
-from workers.agent.spawn import (
-    capabilities,
-    mounts,
-    network_namespace,
-    pid_namespace,
-)
+from swarmd.system import landlock, mounts, namespaces, process_rights
+from swarmd.system.libc import closerange, kill_on_parent_exit
+from swarmd.system.mount_plan import PathRule, RuleKind
+from swarmd.system.process_rights import ChildError
+from workers.agent.spawn import network_namespace, pid_namespace
 from workers.agent.spawn.execute import explain
-from workers.agent.spawn.mount_plan import PathRule, RuleKind
 
-_PR_SET_NO_NEW_PRIVS: Final = 38
 _FIRST_SOCKET: Final = 3
 _MAX_DESCRIPTORS: Final = 1 << 20
 _GRANTS: Final = (RuleKind.HOST, RuleKind.BIND, RuleKind.VOLUME, RuleKind.TMPFS)
-_prctl = LIBC.prctl
 # supervisord and the plugin handle these in Python, so a forked child would swallow them.
 _HANDLED_SIGNALS: Final = (
     signal.SIGTERM,
@@ -37,17 +30,8 @@ _HANDLED_SIGNALS: Final = (
     signal.SIGUSR2,
     signal.SIGALRM,
 )
-_ULIMITS: Final = {
-    getattr(resource, name): name.removeprefix("RLIMIT_").lower()
-    for name in dir(resource)
-    if name.startswith("RLIMIT_") and name != "RLIMIT_OFILE"  # BSD's name for NOFILE
-}
 # Ignored by Python; exec preserves that.
 _IGNORED_SIGNALS: Final = (signal.SIGPIPE, signal.SIGXFSZ)
-
-
-class ChildError(Exception):
-    """A setup step failed. The message identifies the step."""
 
 
 class Descriptors(NamedTuple):
@@ -111,8 +95,10 @@ class Setup(NamedTuple):
             descriptors = descriptors.clear_of_sockets()
             self._redirect_streams(descriptors)
             self._enter_network()  # The task's limits must not apply to the setup.
-            self._apply_limits()
-            self._set_priorities()
+            for file in self.join_files:
+                process_rights.write_file(file, b"0")
+            process_rights.set_limits(self.rlimits)
+            process_rights.set_priorities(self.oom_score_adj, self.nice)
             if self.sees_mounts_of or self.volumes or self.path_rules:
                 self._set_up_mounts()
             self._switch_user()
@@ -146,32 +132,6 @@ class Setup(NamedTuple):
         except OSError as error:
             raise ChildError(f"cannot enter the private network: {error.strerror}") from error
 
-    def _apply_limits(self) -> None:
-        for file in self.join_files:
-            _write_file(file, b"0")
-        for number, soft, hard in self.rlimits:
-            try:
-                resource.setrlimit(number, (soft, hard))
-            except (OSError, ValueError) as error:
-                message = f"cannot set ulimit {_ULIMITS[number]} to {soft}:{hard}: {error}"
-                raise ChildError(message) from error
-
-    def _set_priorities(self) -> None:
-        # Write 0 too: tasks must not inherit the node's protection from the OOM killer.
-        try:
-            _write_file("/proc/self/oom_score_adj", b"%d" % self.oom_score_adj)
-        except ChildError:
-            if self.oom_score_adj:  # Lowering an inherited score to 0 needs privileges.
-                raise
-        if (nice := self.nice) is not None:
-            try:
-                os.setpriority(os.PRIO_PROCESS, 0, nice)
-            except OSError as error:
-                raise ChildError(
-                    f"cannot set nice to {nice}: {error.strerror}; a value below the node's own"
-                    " requires root"
-                ) from error
-
     def _set_up_mounts(self) -> None:
         rules = list(map(PathRule._make, self.path_rules))
         view = mounts.View(rules, self.volumes, self.sandbox)
@@ -197,18 +157,13 @@ class Setup(NamedTuple):
             raise ChildError(f"cannot apply Landlock rules: {error.strerror}") from error
 
     def _switch_user(self) -> None:
-        try:
-            capabilities.before_setuid(self.capability_add, self.capability_drop)
-            if os.getuid() == 0:
-                self._chown_streams()
-                os.setgroups(self.groups)
-                os.setresgid(self.gid, self.gid, self.gid)
-                os.setresuid(self.uid, self.uid, self.uid)
-            capabilities.after_setuid(self.capability_add, self.capability_drop)
-        except OSError as error:
-            raise ChildError(f"cannot set user and capabilities: {error.strerror}") from error
-        if self.no_new_privileges and _prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0):
-            raise ChildError("cannot set no_new_privileges")
+        if os.getuid() == 0:
+            self._chown_streams()
+        process_rights.switch_user(
+            self.uid, self.gid, self.groups, self.capability_add, self.capability_drop
+        )
+        if self.no_new_privileges:
+            process_rights.forbid_new_privileges()
         # This must come last, because changing the user resets it.
         die_with_parent(0 if self.sandbox else self.parent)
 
@@ -265,14 +220,3 @@ def die_with_parent(parent: int) -> None:
     kill_on_parent_exit()
     if os.getppid() != parent:
         raise ChildError("supervisord exited")
-
-
-def _write_file(path: str, data: bytes) -> None:
-    try:
-        descriptor = os.open(path, os.O_WRONLY)
-        try:
-            os.write(descriptor, data)
-        finally:
-            os.close(descriptor)
-    except OSError as error:
-        raise ChildError(f"cannot write {path}: {error.strerror}") from error

@@ -10,11 +10,11 @@ from typing import NamedTuple
 from swarmd.api.networking.sockets import UnixAddress
 from swarmd.api.settings.options import ServiceOptions
 from swarmd.system import log_paths, trusted_paths
+from swarmd.system.mount_plan import socket_rule
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import accessing
 from workers.agent.executors.supervisor import account
 from workers.agent.executors.supervisor.messages import ProgramSettings, link_user
-from workers.agent.spawn.mount_plan import socket_rule
 
 
 class _Place(NamedTuple):

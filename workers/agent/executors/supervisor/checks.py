@@ -9,6 +9,7 @@ from typing import Any
 from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.concurrency import OwnedTasks
 from swarmd.launcher import python_command
+from swarmd.system.mount_plan import enclosing
 from swarmd.system.shortages import is_shortage
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.health import HealthCheck, Result
@@ -20,7 +21,6 @@ from workers.agent.executors.supervisor.leftovers import (
 )
 from workers.agent.executors.supervisor.messages import ProgramSettings, ProgramStatus
 from workers.agent.executors.supervisor.plugin.child import Child
-from workers.agent.spawn.mount_plan import enclosing
 
 
 def in_task(

@@ -8,12 +8,11 @@ from typing import Final, NamedTuple
 
 from swarmd import api
 from swarmd.api.settings.options import ServiceOptions
-from swarmd.system import trusted_paths
+from swarmd.system import mount_plan, trusted_paths
+from swarmd.system.mount_plan import RuleKind
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import accessing
 from workers.agent.executors.supervisor.messages import ProgramSettings
-from workers.agent.spawn import mount_plan
-from workers.agent.spawn.mount_plan import RuleKind
 
 _DEFAULT_MODE: Final = 0o755
 

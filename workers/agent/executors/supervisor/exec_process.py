@@ -21,11 +21,11 @@ from swarmd.concurrency import OwnedTasks
 from swarmd.errors import FailedPreconditionError, UnavailableError
 from swarmd.launcher import python_command
 from swarmd.system import libc, namespaces
+from swarmd.system.mount_plan import RuleKind
 from workers.agent.executors.exec import HANGUP_GRACE_SECONDS
 from workers.agent.executors.supervisor import account, exec_runner, private_supervisord
 from workers.agent.executors.supervisor.messages import ProgramSettings
 from workers.agent.executors.supervisor.plugin.child import Child
-from workers.agent.spawn.mount_plan import RuleKind
 
 _PIPE_BYTES: Final = 256 << 10
 _MAX_FINAL_BYTES: Final = 4 << 20

@@ -18,8 +18,9 @@ from functools import partial
 from typing import Final
 
 from swarmd.system import libc
+from swarmd.system.process_rights import ChildError
 from workers.agent.executors.supervisor.plugin.child import Child
-from workers.agent.spawn.setup import ChildError, Descriptors, Setup, die_with_parent, reset_signals
+from workers.agent.spawn.setup import Descriptors, Setup, die_with_parent, reset_signals
 
 ATTACHED, DETACHED, DOWNLOAD, UPLOAD = "attached", "detached", "download", "upload"
 _STREAMS: Final = (0, 1, 2)

@@ -22,6 +22,7 @@ from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.state.task_dirs import TaskDirs
+from swarmd.system.mount_plan import host_path
 from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import (
     GoneError,
@@ -53,7 +54,6 @@ from workers.agent.executors.supervisor.plugin.child import Child
 from workers.agent.executors.supervisor.sandbox_host import SandboxHost
 from workers.agent.executors.supervisor.task_files import TaskFiles
 from workers.agent.executors.supervisor.task_network import TaskNetwork
-from workers.agent.spawn.mount_plan import host_path
 from workers.common.reconcile import report_problem
 
 _COMMAND_SECONDS: Final = 10.0  # A client is waiting.

@@ -12,11 +12,11 @@ from typing import Final
 
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock
+from swarmd.system import mounts
+from swarmd.system.mount_plan import MountError, PathRule, RuleKind
 from workers.agent.executors.errors import ExecutorError
 from workers.agent.executors.path_calls import TaskCalls, accessing
 from workers.agent.executors.supervisor.plugin.child import Child
-from workers.agent.spawn import mounts
-from workers.agent.spawn.mount_plan import MountError, PathRule, RuleKind
 from workers.common.reconcile import Failures
 
 _POLL_SECONDS: Final = 1.0

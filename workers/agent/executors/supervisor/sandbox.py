@@ -5,8 +5,7 @@ for the same path replaces an earlier one.
 """
 # ruff: noqa: S108 - these paths are mount points
 
-import os
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
@@ -15,10 +14,12 @@ from swarmd import api
 from swarmd.api.releases import artifacts
 from swarmd.api.runtime import capabilities, host_mounts
 from swarmd.api.settings.options import ServiceOptions, of_task
+from swarmd.system import path_rules
+from swarmd.system.mount_plan import PathRule, RuleKind, is_inside
+from swarmd.system.path_rules import normalize, optional
 from workers.agent.artifacts import writable
 from workers.agent.executors.supervisor import temporary_sizes
 from workers.agent.executors.supervisor.messages import ProgramSettings
-from workers.agent.spawn.mount_plan import PathRule, RuleKind, is_inside
 
 HOME: Final = "/tmp"
 """Package managers and many runtimes fail without a writable home directory."""
@@ -37,14 +38,6 @@ _SYSTEM_DATA: Final = (
 _POSTGRESQL_SOCKETS: Final = "/run/postgresql"
 """The server and its clients have this path compiled in, and only root could create it."""
 
-_DEVICES: Final = ("null", "zero", "full", "random", "urandom", "tty", "log")
-_DEVICE_LINKS: Final = {
-    "ptmx": "pts/ptmx",
-    "fd": "/proc/self/fd",
-    "stdin": "/proc/self/fd/0",
-    "stdout": "/proc/self/fd/1",
-    "stderr": "/proc/self/fd/2",
-}
 # Enough for a server that starts as root, opens its files and ports, and changes its user.
 _KEPT: Final = (
     *("CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL"),
@@ -79,9 +72,7 @@ def confine(
         *_system_rules(container, options, paths),
         *_own_rules(settings, paths, read_only=options.sandbox or container.read_only),
         *_writable_rules(settings.id, options, paths),
-        *_named(RuleKind.HOST, options.writable_path, read_only=False),
-        *_named(RuleKind.HOST, options.read_only_path, read_only=True),
-        *_named(RuleKind.HIDDEN, options.hidden_path, read_only=True),
+        *path_rules.listed(options.writable_path, options.read_only_path, options.hidden_path),
         *map(_mount_rule, container.mounts),
     ]
     limits = paths.reserve(settings.id)
@@ -138,21 +129,18 @@ def _system_rules(
     container: api.ContainerSpec, options: ServiceOptions, paths: Paths
 ) -> Iterator[PathRule]:
     if options.sandbox:
-        yield from _optional(RuleKind.PRIVATE, paths.private, read_only=True)
-        yield from _optional(RuleKind.HIDDEN, _HOMES, read_only=True)
-        yield from map(_empty_directory, _SERVICE_DATA)
-        yield from _optional(RuleKind.HOST, ["/", *_SYSTEM_DATA], read_only=True)
+        yield from optional(RuleKind.PRIVATE, paths.private, read_only=True)
+        yield from optional(RuleKind.HIDDEN, _HOMES, read_only=True)
+        yield from map(path_rules.empty_directory, _SERVICE_DATA)
+        yield from optional(RuleKind.HOST, ["/", *_SYSTEM_DATA], read_only=True)
         yield PathRule(RuleKind.PROC, "/proc", read_only=True)
         smallest = temporary_sizes.mount_options(0)
         yield PathRule(RuleKind.TMPFS, _POSTGRESQL_SOCKETS, optional=True, options=smallest)
+        yield from path_rules.devices()
     else:
-        if container.read_only:
-            yield PathRule(RuleKind.HOST, "/", read_only=True)
-            yield from _optional(RuleKind.HOST, ["/dev", "/proc", "/sys"])
-        if options.private_devices:
-            yield from _optional(RuleKind.HOST, ["/dev/shm", "/dev/mqueue", "/dev/hugepages"])
-    if options.sandbox or options.private_devices:
-        yield from _device_rules()
+        yield from path_rules.system(
+            read_only=container.read_only, private_devices=options.private_devices
+        )
     yield from _temporary_rules(options)
 
 
@@ -164,20 +152,11 @@ def _temporary_rules(options: ServiceOptions) -> Iterator[PathRule]:
             yield PathRule(RuleKind.TMPFS, path, optional=True, executable=True)
 
 
-def _device_rules() -> Iterator[PathRule]:
-    yield _empty_directory("/dev")
-    # A device on a read-only mount can be written, but root cannot change the host's mode.
-    yield from _optional(RuleKind.HOST, [f"/dev/{name}" for name in _DEVICES], read_only=True)
-    yield PathRule(RuleKind.DEVPTS, "/dev/pts", options="ptmxmode=666,mode=620")
-    for name, destination in _DEVICE_LINKS.items():
-        yield PathRule(RuleKind.LINK, f"/dev/{name}", destination)
-
-
 def _own_rules(settings: ProgramSettings, paths: Paths, *, read_only: bool) -> list[PathRule]:
     rules = [
-        *_optional(RuleKind.HOST, [settings.credentials], read_only=True),
-        *_optional(RuleKind.HOST, [paths.release, paths.resolver], read_only=read_only),
-        *_optional(RuleKind.HOST, [*settings.runtime_directories, *paths.writable]),
+        *optional(RuleKind.HOST, [settings.credentials], read_only=True),
+        *optional(RuleKind.HOST, [paths.release, paths.resolver], read_only=read_only),
+        *optional(RuleKind.HOST, [*settings.runtime_directories, *paths.writable]),
     ]
     return [rule._replace(source=rule.target) for rule in rules]  # also below a bind mount
 
@@ -193,28 +172,10 @@ def _writable_rules(task_id: str, options: ServiceOptions, paths: Paths) -> Iter
 
 
 def _mount_rule(mount: api.Mount) -> PathRule:
-    rule = PathRule(RuleKind.VOLUME, _normalize(mount.target), read_only=mount.readonly)
+    rule = PathRule(RuleKind.VOLUME, normalize(mount.target), read_only=mount.readonly)
     if mount.type == api.Mount.BIND:
-        return rule._replace(kind=RuleKind.BIND, source=_normalize(mount.source))
+        return rule._replace(kind=RuleKind.BIND, source=normalize(mount.source))
     if mount.type == api.Mount.TMPFS:
         options, executable = host_mounts.tmpfs_settings(mount)
         return rule._replace(kind=RuleKind.TMPFS, options=options, executable=executable)
     return rule
-
-
-def _empty_directory(path: str) -> PathRule:
-    return PathRule(RuleKind.TMPFS, path, read_only=True, optional=True, options="mode=755")
-
-
-def _optional(kind: RuleKind, paths: Iterable[str], *, read_only: bool = False) -> list[PathRule]:
-    return [PathRule(kind, path, read_only=read_only, optional=True) for path in paths if path]
-
-
-def _named(kind: RuleKind, entries: Iterable[str], *, read_only: bool) -> Iterator[PathRule]:
-    for entry in entries:
-        path = _normalize(entry.removeprefix("-"))
-        yield PathRule(kind, path, read_only=read_only, optional=entry.startswith("-"))
-
-
-def _normalize(path: str) -> str:
-    return os.path.normpath("/" + path.lstrip("/"))

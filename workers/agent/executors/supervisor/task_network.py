@@ -19,6 +19,7 @@ from swarmd.state.dns_clients import DnsClient, DnsClients
 from swarmd.state.dns_scope import container_dns_client, dns_client_for
 from swarmd.state.dynamic_ports import DynamicPorts
 from swarmd.state.task_dirs import TaskDirs
+from swarmd.system.mount_plan import MountError
 from swarmd.system.path_events import watch_files
 from workers.agent.executors import AttachedNetwork
 from workers.agent.executors.errors import RejectedError, TemporaryError
@@ -27,7 +28,6 @@ from workers.agent.executors.supervisor.isolation import is_isolated
 from workers.agent.executors.supervisor.leftovers import instance_id
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.port_allocator import PortAllocator
-from workers.agent.spawn.mount_plan import MountError
 from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
+from swarmd.system.mount_plan import socket_rule
 from workers.agent.executors.supervisor.cgroup import CgroupTree, TaskCgroup
 from workers.agent.executors.supervisor.leftovers import (
     INSTANCE_VARIABLE,
@@ -17,7 +18,6 @@ from workers.agent.executors.supervisor.plugin.listeners import Listeners
 from workers.agent.executors.supervisor.plugin.notify import NotifySocket
 from workers.agent.executors.supervisor.plugin.spawner import Spawner
 from workers.agent.executors.supervisor.plugin.stop_command import StopCommand
-from workers.agent.spawn.mount_plan import socket_rule
 from workers.agent.spawn.network_namespace import NetworkNamespace
 from workers.agent.spawn.setup import Descriptors
 

@@ -11,10 +11,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Final, NamedTuple
 
-from swarmd.system import namespaces, trusted_paths
+from swarmd.system import mount_plan, namespaces, trusted_paths
+from swarmd.system.mount_plan import FROM_HOST, HIDING, MountError, PathRule, RuleKind
 from swarmd.system.namespaces import NO_DEVICES, NO_EXEC, NO_SUID, READ_ONLY
-from workers.agent.spawn import mount_plan
-from workers.agent.spawn.mount_plan import FROM_HOST, HIDING, MountError, PathRule, RuleKind
 
 _LOOKUP: Final = os.O_PATH | os.O_NOFOLLOW
 _CREATING: Final = (RuleKind.BIND, RuleKind.TMPFS)

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from workers.agent.spawn.mount_plan import MountError, PathRule, RuleKind, host_path, plan
+from swarmd.system.mount_plan import MountError, PathRule, RuleKind, host_path, plan
 
 # "a-" and "ab" sort on either side of "a/".
 PATHS = st.lists(st.sampled_from(["/a", "/a-", "/ab"]), min_size=1, max_size=3).map("".join)
