@@ -4,6 +4,7 @@ It is Supervisor's own event loop, HTTP server, XML-RPC interface and listener p
 programs are replaced, by views of the stack's replicas.
 
     main.py       starts the process
+    confinement.py  applies the unit's protections to it, and to the event listeners
     daemon.py     the loop, and `reread`, `add` and `remove`
     lifecycle.py  the stop and the start, for signals, the unit, `shutdown` and `reload`
     starts.py     applies the files for a start

@@ -31,6 +31,7 @@ from swarmd.state.stack_gates import Phase
 from swarmd.state.stack_units import StackUnit
 from swarmd.supervisor_endpoint import callers, limits
 from swarmd.supervisor_endpoint.cluster import Cluster
+from swarmd.supervisor_endpoint.confinement import Confinement
 from swarmd.supervisor_endpoint.groups import Group, Groups
 from swarmd.supervisor_endpoint.process import Process
 from swarmd.supervisor_endpoint.unfinished_stops import UnfinishedStops
@@ -60,10 +61,12 @@ class Daemon(Supervisor):  # type: ignore[misc]
         settings: EndpointSettings,
         passwords: Mapping[str, str],
         cluster: Cluster,
+        confinement: Confinement,
     ) -> None:
         """Start the listeners. `passwords` are the variables that only a secret stores."""
         super().__init__(options)
         self.cluster = cluster
+        self.confinement = confinement
         self.log_budget = limits.LogBudget()
         self.unfinished_stops = UnfinishedStops(cluster, settings.stack)
         self.enter_phase: Callable[[Phase], None] = lambda _: None
@@ -217,20 +220,28 @@ class Daemon(Supervisor):  # type: ignore[misc]
         settings = unit_settings.with_last_start(settings, record)
         source = Source(settings, {**settings.variables, **self._passwords}, record)
         log_files.set_umask(source.umask)
-        owner = find_user(settings.owner)
-        stack, checks = source.convert(self._deployed()), Checks(self._settings)
-        checks.check_rights(stack.services.values(), source.listeners)
+        stack, checks = source.convert(self._deployed()), Checks(settings, self.confinement.view)
+        self.cluster.as_node(partial(self._parse, source))
+        checks.check_source(source)
+        checks.check_rights(stack.services, self._deployed())
         checks.conclude()
+        self.confinement.disable_logs(source.listener_processes)
+        owner = find_user(settings.owner)
         for pool in source.listeners:
             pool.options = self.options
             for process in pool.process_configs:
-                process.options, process.uid = self.options, owner.uid or process.uid
+                process.options, process.uid = self.options, owner.uid or process.uid or 0
         for notice in filter(None, (*stack.notices, self._describe_fixed(source))):
             self.options.logger.warn(notice)
         self.cluster.begin_revision()
         self._source, self._groups.declared = source, list(stack.services.values())
         self.options.process_group_configs = source.parsed.process_group_configs
         return stack
+
+    def _parse(self, source: Source) -> None:
+        """In the unit's view, Supervisor would reject the files for a log in a hidden directory."""
+        with self._settings.as_owner():
+            _ = source.parsed
 
     def _describe_fixed(self, source: Source) -> str:
         """Return a message if the files have a change that only an admin may apply."""
@@ -277,8 +288,9 @@ class Daemon(Supervisor):  # type: ignore[misc]
             self._pools[config.name] = self.process_groups[config.name]
             return True
         assert self._source is not None
-        stack, checks = self._source.convert(self._deployed(), config.name), Checks(self._settings)
-        checks.check_rights(stack.services.values(), ())
+        stack = self._source.convert(self._deployed(), config.name)
+        checks = Checks(self._settings, self.confinement.view)
+        checks.check_rights(stack.services, self._deployed())
         checks.conclude()
         log_files.create(stack.services.values())
         try:

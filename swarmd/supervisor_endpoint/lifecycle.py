@@ -73,8 +73,8 @@ class Lifecycle:
         self._woken.set()
 
     def _clear_note(self) -> None:
-        if self._gate.note:
-            self._gate.set_note("")
+        if self._gate.note != self._daemon.confinement.problem:
+            self._report("")
 
     def _receive_signals(self) -> None:
         parent = os.getppid()
@@ -125,6 +125,8 @@ class Lifecycle:
                 self._woken.wait(_IDLE_SECONDS)
             else:
                 self._cluster.in_loop(self._cluster.resume)
+                if self._daemon.confinement.problem and not self._gate.note:  # as after an upgrade
+                    self._report("")
                 self._on_ready()
                 self._upgrade()
                 is_ready = True
@@ -180,7 +182,7 @@ class Lifecycle:
         self._gate.advance(phase, Phase.OPEN if has_tasks else Phase.RUNNING)
 
     def _report(self, note: str) -> None:
-        if note:
+        if note := note or self._daemon.confinement.problem:
             self._log.critical(note)
         self._gate.set_note(note)
 

@@ -19,17 +19,20 @@ from swarmd.ctl.supervisord.settings import (
     find_user,
 )
 from swarmd.ctl.supervisord.source import Options
+from swarmd.errors import SwarmError
 from swarmd.state.mirror import read_report
 from swarmd.state.stack_gates import Gate, Phase
 from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import StateDir
 from swarmd.supervisor_endpoint import lifecycle, limits
 from swarmd.supervisor_endpoint.cluster import Cluster
+from swarmd.supervisor_endpoint.confinement import Confinement
 from swarmd.supervisor_endpoint.daemon import Daemon
 from swarmd.supervisor_endpoint.interface import Interface
 from swarmd.system import trusted_paths
 from swarmd.system.endpoint_variables import ENDPOINT_VARIABLE
 from swarmd.system.notify import notify
+from swarmd.system.process_rights import ChildError
 
 
 @click.command(hidden=True)
@@ -52,30 +55,33 @@ def main() -> None:
     # The node finds the listeners of a killed endpoint by these variables.
     marks = {name: value for name, value in own.items() if name.startswith(("SWARMD_", "LANG"))}
     current = unit_settings.with_last_start(settings, record)
-    options = _ListenerOptions(settings, marks | current.variables | hidden)
-    _configure(options, settings, passwords)
+    confinement = Confinement(current, cluster.state_dir, record)
+    options = _ListenerOptions(settings, marks | current.variables | hidden, confinement)
+    _configure(options, settings, passwords, confinement.refused_files)
     _make_directories(settings)
     if current.predecessor:
         log_files.set_umask(current.predecessor.umask)
     os.setresuid(-1, -1, find_user(settings.owner).uid)  # this lets the owner signal the process
     cluster.is_stopping = not gate.phase.is_open
     cluster.start()  # its thread keeps the node's rights
-    try:
-        with settings.as_owner():
+    confinement.enter()
+    with settings.as_owner():
+        try:
             os.chdir(current.directory)
-            daemon = _open(options, settings, hidden, cluster)
-        for warning in warnings:
-            options.logger.warn(warning)  # noqa: G010 - the logger is Supervisor's
-        stages = lifecycle.Lifecycle(daemon, settings, lambda: notify(own, READY="1"))
-        stages.begin()
-        with settings.as_owner(), contextlib.suppress(ExitNow):
-            daemon.runforever()
-    except OSError as error:
-        raise click.ClickException(str(error)) from error
-    finally:
-        with settings.as_owner():
+            _open_log(options)
+            daemon = Daemon(options, settings, hidden, cluster, confinement)
+            _serve(options, daemon)
+            for warning in warnings:
+                options.logger.warn(warning)  # noqa: G010 - the logger is Supervisor's
+            stages = lifecycle.Lifecycle(daemon, settings, lambda: notify(own, READY="1"))
+            cluster.as_node(stages.begin)
+            with contextlib.suppress(ExitNow):
+                daemon.runforever()
+        except OSError as error:
+            raise click.ClickException(str(error)) from error
+        finally:
             options.cleanup()
-    stages.finish()
+    cluster.as_node(stages.finish)
     os._exit(0)  # gRPC's threads can delay the interpreter's shutdown
 
 
@@ -95,12 +101,22 @@ def _read_unit(
 
 
 class _ListenerOptions(Options):
-    """Gives event listeners the old daemon's environment instead of this process's."""
+    """Gives event listeners the old daemon's environment and limits instead of this process's."""
 
-    def __init__(self, settings: EndpointSettings, environment: dict[str, str]) -> None:
+    def __init__(
+        self, settings: EndpointSettings, environment: dict[str, str], confinement: Confinement
+    ) -> None:
         super().__init__()
         self._settings = settings
         self._environment = environment
+        self._confinement = confinement
+
+    def drop_privileges(self, user: int) -> str | None:
+        try:
+            self._confinement.restrict_listener(user)
+        except (ChildError, SwarmError) as error:
+            return str(error)
+        return None
 
     def get_autochildlog_name(self, name: str, _identifier: str, stream: str) -> str:
         """Return a fixed name, so that no files accumulate."""
@@ -118,7 +134,9 @@ class _ListenerOptions(Options):
         return pid
 
 
-def _configure(options: Any, settings: EndpointSettings, passwords: list[str]) -> None:
+def _configure(
+    options: Any, settings: EndpointSettings, passwords: list[str], refused: list[str]
+) -> None:
     vars(options).update(
         settings.daemon,
         progname="endpoint",
@@ -130,6 +148,7 @@ def _configure(options: Any, settings: EndpointSettings, passwords: list[str]) -
         server_configs=[
             server | {"password": password}
             for server, password in zip(settings.servers, passwords, strict=True)
+            if server["section"] not in refused
         ],
     )
 
@@ -147,14 +166,14 @@ def _make_directories(settings: EndpointSettings) -> None:
                     os.fchown(directory, owner.uid, owner.gid)
 
 
-def _open(
-    options: Any, settings: EndpointSettings, passwords: dict[str, str], cluster: Cluster
-) -> Daemon:
+def _open_log(options: Any) -> None:
     try:
         options.make_logger()
     except OSError as error:  # the logger still writes to standard output
         options.logger.critical("cannot open the main log: %(error)s", error=error)
-    daemon = Daemon(options, settings, passwords, cluster)
+
+
+def _serve(options: Any, daemon: Daemon) -> None:
     # Supervisor has no other way to replace these.
     web.SupervisorNamespaceRPCInterface = Interface
     rpcinterface.readFile = daemon.log_budget.limit(rpcinterface.readFile)
@@ -164,4 +183,3 @@ def _open(
         server.channel_class = limits.Channel
     options.setsignals()
     options.write_pidfile()
-    return daemon

@@ -24,6 +24,9 @@ class Location(NamedTuple):
     name: str
     is_behind_user_link: bool = False
 
+    def real_path(self) -> str:
+        return f"{os.readlink(f'/proc/self/fd/{self.directory}')}/{self.name}"  # noqa: PTH115
+
 
 def locate(path: str, user: User | None, *, create: bool = True) -> Location:
     """Open a log file's directory, or raise OSError.

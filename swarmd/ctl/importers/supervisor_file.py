@@ -70,6 +70,8 @@ class Config:
     text: str = field(default="", repr=False)
     """All files as one, without the [include] section."""
     files: list[str] = field(default_factory=list)
+    patterns: list[str] = field(default_factory=list)
+    """Those of the [include] section, as absolute paths."""
     sections: dict[str, Section] = field(default_factory=lambda: {"supervisord": Section()})
     headers: dict[str, Location] = field(default_factory=dict)
     daemon: dict[str, Any] = field(default_factory=dict)
@@ -186,6 +188,7 @@ def _includes(config: Config, parser: _Parser) -> list[Path]:
     paths: list[Path] = []
     for pattern in patterns.split():
         names = sorted(glob.glob(pattern, root_dir=config.directory))  # noqa: PTH207 - may be absolute
+        config.patterns.append(str(Path(config.directory, pattern)))
         location = config.locate("include", "files")
         config.notices += (Notice(location, text) for text in _unreadable(config, pattern))
         if not names:

@@ -41,12 +41,13 @@ _FIELDS: Final[Mapping[str, tuple[str, Callable[[str], object]]]] = {
     "update_delay": ("deploy.update_config.delay", _validated(Duration())),
 }
 """The settings that are not service options, with their Compose keys."""
+_MOUNTS: Final = ("hidden_path", "private_tmp", "private_devices")
 HARMLESS: Final = (
     *_FIELDS,
     *("health_http", "health_tcp", "health_host", "health_action", "watchdog", "restart_memory"),
     *("restart_max_delay", "notify", "notify_timeout", "auto_port", "socket", "socket_mode"),
     *("reload_signal", "reload_command", "stop_command", "log_retention", "log_retention_size"),
-    *("sandbox", "hidden_path", "private_tmp", "private_devices"),
+    *("sandbox", *_MOUNTS),
 )
 """The keys that grant nothing, and that the owner of any file can therefore use."""
 PRIVILEGED: Final = (
@@ -152,10 +153,15 @@ def _check_health(directive: Directive, definition: Mapping[str, Any]) -> None:
         raise directive.error("needs a port, such as 8000 or 80%(process_num)02d") from error
 
 
-def require_harmless(program: Program, owner: str) -> None:
+def restrict(program: Program, definition: dict[str, Any], owner: str) -> None:
+    """Keep the keys from giving an unprivileged owner any rights, or raise ConversionError."""
     for directive in program.section.peek(f"{KEY_PREFIX}*"):
         if _name(directive) in PRIVILEGED:
             raise directive.error(f"needs a supervisord that runs as root, not as {owner}")
+    # A setuid program, such as sudo, would trust a file system that the owner has arranged.
+    own = definition["x-swarmd"]
+    if any(OPTIONS[name].parse(own[name]) for name in _MOUNTS if name in own):
+        definition["security_opt"] = ["no-new-privileges:true"]
 
 
 def check_sections(config: Config) -> None:

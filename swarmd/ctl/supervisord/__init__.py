@@ -16,6 +16,7 @@ event listeners. Because it is an ordinary service, the node itself loads nothin
     predecessor.py  finds, stops and starts the old supervisord
     unit.py         lets its systemd unit control the stack
     unit_settings.py  applies that unit's settings and variables to the programs
+    unit_paths.py   lists the paths that the unit must allow
     unit_conversion.py  adds them to a converted Compose file
     leaving.py      gives the programs back when swarmd is removed
     move.py         replaces it, and goes back

@@ -5,11 +5,12 @@ No check changes anything.
 
 import contextlib
 import errno
+import itertools
 import os
 import shlex
 import socket
 import tempfile
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,9 +21,12 @@ from swarmd.api import supervisor_programs
 from swarmd.api.networking.sockets import Address, TcpAddress, UnixAddress
 from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.api.settings import options
-from swarmd.ctl.supervisord import log_files, programs
+from swarmd.ctl.supervisord import log_files, programs, unit_paths
 from swarmd.ctl.supervisord.settings import EndpointSettings, find_user
+from swarmd.ctl.supervisord.source import Source
+from swarmd.ctl.supervisord.unit_paths import Use
 from swarmd.errors import FailedPreconditionError, SwarmError
+from swarmd.state.unit_view import UnitView
 from swarmd.system import log_paths
 from swarmd.system.file_access import as_user
 from swarmd.system.trusted_paths import UnsafePathError
@@ -33,8 +37,9 @@ _FIRST_USER_PORT: Final = 1024
 class Checks:
     """Collects problems, so that one run reports all of them."""
 
-    def __init__(self, settings: EndpointSettings) -> None:
+    def __init__(self, settings: EndpointSettings, view: UnitView) -> None:
         self._settings = settings
+        self._view = view
         self._owner = find_user(settings.owner)
         self._problems: dict[str, None] = {}
         self.warnings: list[str] = []
@@ -54,24 +59,53 @@ class Checks:
             lines = "".join(f"\n  {problem}" for problem in self._problems)
             raise FailedPreconditionError(f"nothing was changed; correct this first:{lines}")
 
-    def check_rights(self, specs: Iterable[api.ServiceSpec], listeners: Iterable[Any]) -> None:
-        """Check what the node would do as root for the owner. Call it with the owner's rights."""
-        for process in (item for pool in listeners for item in pool.process_configs):
+    def check_source(self, source: Source) -> None:
+        """Check the users of the event listeners, and that the unit shows every file."""
+        for process in source.listener_processes:
             with self.about(process.name):
                 self._require_owner(str(self._owner.uid if process.uid is None else process.uid))
-        for spec in specs:
-            name, values = _name(spec), options.of_service(spec)
+        for path in (*source.config.patterns, *source.config.files):
+            self.allows("[include]", Use("file", path, writes=False), is_deployed=False)
+
+    def check_rights(
+        self, specs: Mapping[str, api.ServiceSpec], deployed: Iterable[api.ServiceSpec]
+    ) -> None:
+        """Check what the node would do as root for the owner. Call it with the owner's rights."""
+        previous = (spec for spec in deployed if spec.annotations.name in specs)
+        in_use = {use for spec in previous for use in unit_paths.of_program(spec)}
+        for spec in specs.values():
+            name = _name(spec)
             with self.about(name):
                 self._require_owner(spec.task.container.user)
-            for path in self._logs(spec) if self._owner.uid else ():
-                with self.about(f"{name}: {self._settings.owner} cannot write to {path}"):
-                    check_writable(path)
-            for address in values.socket if self._owner.uid else ():
+            for use in unit_paths.of_program(spec):
+                if self.allows(name, use, is_deployed=use in in_use) and self._owner.uid:
+                    self._check_owner(name, use)
+            for address in options.of_service(spec).socket if self._owner.uid else ():
                 with self.about(f"{name}: {self._settings.owner} cannot listen on {address}"):
-                    if isinstance(address, UnixAddress):
-                        self._check_socket_file(Path(address.path))
-                    elif address.port < _FIRST_USER_PORT:
+                    if isinstance(address, TcpAddress) and address.port < _FIRST_USER_PORT:
                         raise SwarmError("only root can use this port")
+
+    def allows(self, subject: str, use: Use, *, is_deployed: bool) -> bool:
+        """Return whether the unit allows a path. If it `is_deployed`, that is only a warning."""
+        try:
+            self._view.check(use.path, writes=use.writes)
+        except UnsafePathError as error:
+            text = f"{subject}: cannot use the {use.kind} {use.path}: {error.strerror}"
+            if is_deployed:
+                self.warnings.append(text)
+            else:
+                self._problems[text] = None
+            return False
+        return True
+
+    def _check_owner(self, name: str, use: Use) -> None:
+        owner = self._settings.owner
+        if use.kind == "log" and not self._is_created(use.path):
+            with self.about(f"{name}: {owner} cannot write to {use.path}"):
+                check_writable(use.path)
+        elif use.kind == "socket":
+            with self.about(f"{name}: {owner} cannot listen on {use.path}"):
+                self._check_socket_file(Path(use.path))
 
     def _check_socket_file(self, path: Path) -> None:
         if str(path).startswith(("/proc/", "/dev/fd/", "/dev/std")):
@@ -84,27 +118,24 @@ class Checks:
                 f"a supervisord that runs as {self._settings.owner} cannot switch to user {user}"
             )
 
-    def _logs(self, spec: api.ServiceSpec) -> list[str]:
-        """Return the log paths, except in the directory that the deployment creates."""
+    def _is_created(self, log: str) -> bool:
+        """Return whether a log is in the directory that the deployment creates."""
         default = log_files.default_directory(self._settings)
-        is_created = default == Path(self._settings.log_directory)
-        members = programs.members(spec, minimum=1)  # an operator can scale it up
-        paths = (path for member in members for path in member.logs.values())
-        return [
-            path
-            for path in dict.fromkeys(paths)
-            if not (is_created and Path(path).parent == default)
-        ]
+        return Path(log).parent == default == Path(self._settings.log_directory)
 
-    def check_program(self, spec: api.ServiceSpec) -> None:
-        """Check a program's user, directory, executable and logs."""
+    def check_programs(self, specs: Iterable[api.ServiceSpec]) -> None:
+        """Check each program's user, directory, executable and logs."""
+        for spec in specs:
+            self._check_program(spec)
+
+    def _check_program(self, spec: api.ServiceSpec) -> None:
         name, user = _name(spec), spec.task.container.user
         with self.about(name):
             account = find_user(user)
             for member in programs.members(spec):
                 path = member.environment.get("PATH", DEFAULT_PATH)
                 self._check_command(name, user, member.argv, member.container.dir, path)
-            for path in self._logs(spec):
+            for path in itertools.filterfalse(self._is_created, unit_paths.logs(spec)):
                 with self.about(f"{name}: cannot write to {path}"):
                     Path(path).parent.stat()  # `locate` would create it behind a user's link
                     is_plain = account.uid and not options.of_service(spec).sandbox
@@ -118,7 +149,18 @@ class Checks:
                     finally:
                         os.close(place.directory)
 
-    def check_listener(self, process: Any) -> None:
+    def check_endpoint(self, source: Source, previous: EndpointSettings | None) -> None:
+        """Check the endpoint's own files, and its event listeners."""
+        deployed = unit_paths.of_endpoint(previous).values() if previous else ()
+        for name, use in unit_paths.of_endpoint(self._settings).items():
+            self.allows(name, use, is_deployed=use in deployed)
+        for process in source.listener_processes:
+            self._check_listener(process)
+            for _, use in unit_paths.of_listener(process, self._settings):
+                # Only the endpoint knows its current listeners. It disables such a log.
+                self.allows(process.name, use, is_deployed=bool(previous))
+
+    def _check_listener(self, process: Any) -> None:
         settings = self._settings
         with self.about(process.name):
             self._check_command(

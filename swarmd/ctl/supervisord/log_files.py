@@ -15,6 +15,8 @@ from swarmd.ctl.importers.supervisor_file import Config, Process, Program
 from swarmd.ctl.importers.supervisor_logging import DISCARDED
 from swarmd.ctl.supervisord import programs
 from swarmd.ctl.supervisord.settings import EndpointSettings, find_user
+from swarmd.state import unit_view
+from swarmd.state.state_dir import StateDir
 from swarmd.system import log_paths, trusted_paths
 
 _AUTO_MARK: Final = "---supervisor-"
@@ -22,10 +24,9 @@ _AUTO_MARK: Final = "---supervisor-"
 
 
 def default_directory(settings: EndpointSettings) -> Path:
-    """Return the place of AUTO logs without `childlogdir`. Fixed names in /tmp are not safe."""
-    if find_user(settings.owner).uid != os.getuid():
-        return Path(f"/var/log/swarmd-{settings.stack}")
-    return Path(settings.state_dir, "childlogs", settings.stack)
+    is_nodes_user = find_user(settings.owner).uid == os.getuid()
+    state_dir = StateDir(Path(settings.state_dir))
+    return unit_view.log_directory(state_dir, settings.stack, is_nodes_user=is_nodes_user)
 
 
 def streams(program: Program) -> list[str]:

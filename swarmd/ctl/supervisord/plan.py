@@ -1,6 +1,7 @@
 """Decide the settings and services of a supervisord.conf, and check them on this host."""
 
 import hashlib
+import json
 import os
 import re
 import secrets
@@ -34,6 +35,7 @@ from swarmd.launcher import swarmd_command
 from swarmd.state.mirror import read_report
 from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import StateDir
+from swarmd.state.unit_view import UnitView
 from swarmd.system.endpoint_variables import ENDPOINT_VARIABLE
 from swarmd.text import is_unicode
 
@@ -107,29 +109,25 @@ def make_plan(
     elif old and old.is_user_unit:
         notices = [f"{old.unit} will be disabled, and none of its settings will apply"]
     deployed = [service.spec for service in existing.values()]
-    found = checks.Checks(settings)
+    found = checks.Checks(settings, UnitView(state_dir, record))
     with settings.as_owner():
         source = Source(settings, variables, record)
         settings.log_directory = str(log_files.choose_directory(source.config, settings))
         stack = source.convert(deployed)
-    for spec in stack.services.values():
-        found.check_program(spec)
+    found.check_programs(stack.services.values())
     with settings.as_owner():
         try:
-            _adopt(settings, source, variables, report["pid"])
+            _adopt(settings, source, variables, report["pid"], record)
         except ConversionError:
             found.conclude()  # Supervisor stops at the first of these problems
             raise
         stack = source.convert(deployed)
-        found.check_rights(stack.services.values(), source.listeners)
-    for process in (item for pool in source.listeners for item in pool.process_configs):
-        found.check_listener(process)
+        found.check_source(source)
+        found.check_rights(stack.services, deployed)
+    found.check_endpoint(source, previous)
     in_use = _addresses(previous, deployed) if is_here else {}
     _check_addresses(found, _addresses(settings, stack.services.values()), in_use, old)
     found.conclude()
-    if record:
-        hidden = settings.password_variables
-        record.variables = {k: v for k, v in record.variables.items() if k not in hidden}
     stack = replace(stack, notices=(*stack.notices, *found.warnings, *notices))
     stack = _with_endpoint(stack, settings, source)
     return Plan(settings, stack, old, _logins(source, variables), record, source.umask)
@@ -179,7 +177,11 @@ def _check_node(node: psutil.Process, old: Predecessor | None, existing_stack: s
 
 
 def _adopt(
-    settings: EndpointSettings, source: Source, variables: Mapping[str, str], node_pid: int
+    settings: EndpointSettings,
+    source: Source,
+    variables: Mapping[str, str],
+    node_pid: int,
+    record: StackUnit | None,
 ) -> None:
     """Complete the settings from the files."""
     parsed, config = source.parsed, source.config
@@ -188,6 +190,8 @@ def _adopt(
     settings.daemon = source.daemon_options
     settings.ulimits = dict(supervisor.ulimits(config, node_pid))
     listeners = _values(source, "eventlistener:", "supervisord")
+    if record and record.defaults:
+        listeners += json.dumps(record.defaults, sort_keys=True)
     settings.listeners = hashlib.sha256(listeners.encode()).hexdigest()[:8]
     of_programs = _REFERENCE.findall(_values(source, "program:", "fcgi-", "supervisord"))
     for index, server in enumerate(settings.servers):
@@ -196,6 +200,8 @@ def _adopt(
                 settings.password_variables[match[1]] = index
     hidden = settings.password_variables
     settings.inherited = [name for name in settings.inherited if name not in hidden]
+    if record:
+        record.variables = {k: v for k, v in record.variables.items() if k not in hidden}
     basic = owners.basic_variables(settings.owner, {})
     used = {*basic, *settings.inherited, *_REFERENCE.findall(config.text)} - hidden.keys()
     settings.variables = {name: variables[name] for name in used if name in variables}

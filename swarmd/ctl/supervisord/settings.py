@@ -4,6 +4,7 @@ The settings are a variable of the endpoint's service, so that they are stored, 
 back with the stack. Each password is a secret of that service.
 """
 
+import grp
 import json
 import os
 import pwd
@@ -59,7 +60,7 @@ class EndpointSettings:
     """The directory of the AUTO logs."""
     ulimits: dict[str, Any] = field(default_factory=dict)
     listeners: str = ""
-    """A digest of the event listeners, so that deploying a change restarts them."""
+    """A digest of the event listeners and the unit, so that deploying a change restarts them."""
 
     @property
     def directory(self) -> str:
@@ -125,3 +126,11 @@ def find_user(name: str) -> User:
     except KeyError:
         raise FailedPreconditionError(f"there is no user {name} on this host") from None
     return User(entry.pw_uid, entry.pw_gid, tuple(os.getgrouplist(entry.pw_name, entry.pw_gid)))
+
+
+def find_group(name: str) -> int:
+    """Look up a group by name or number, or raise FailedPreconditionError."""
+    try:
+        return int(name) if name.isdecimal() else grp.getgrnam(name).gr_gid
+    except KeyError:
+        raise FailedPreconditionError(f"there is no group {name} on this host") from None

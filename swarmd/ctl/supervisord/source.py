@@ -57,7 +57,7 @@ class Source:
         record: StackUnit | None = None,
     ) -> None:
         self._settings = settings
-        self._defaults = record.defaults if record else {}
+        self._record = record
         self._variables = variables
         self.config = config = supervisor_file.read(
             Path(settings.file), {}, variables, is_local=True
@@ -108,6 +108,10 @@ class Source:
         groups = self.parsed.process_group_configs
         return [group for group in groups if isinstance(group, EventListenerPoolConfig)]
 
+    @property
+    def listener_processes(self) -> list[Any]:
+        return [process for pool in self.listeners for process in pool.process_configs]
+
     def convert(self, deployed: Iterable[api.ServiceSpec], group: str | None = None) -> Stack:
         """Return the services of all programs or of one group. Deployed ones keep their names."""
         settings, config = self._settings, self.config
@@ -136,9 +140,9 @@ class Source:
     def _define(self, program: Program, name: str) -> dict[str, Any]:
         settings = self._settings
         program = log_files.with_paths(program, name, self.config, settings)
-        if find_user(settings.owner).uid not in (0, os.getuid()):
-            supervisor_keys.require_harmless(program, settings.owner)
         definition = supervisor.define(program, self.config, Owner(settings.owner))
+        if find_user(settings.owner).uid not in (0, os.getuid()):
+            supervisor_keys.restrict(program, definition, settings.owner)
         environment = {key: settings.variables[key] for key in settings.inherited}
         if url := program.take("serverurl") or settings.url:
             environment["SUPERVISOR_SERVER_URL"] = url
@@ -147,8 +151,7 @@ class Source:
             **definition["environment"],
         }
         definition["x-swarmd"]["breaker"] = "off"  # each process has its own `startretries`
-        definition["ulimits"] = settings.ulimits
-        unit_settings.merge(definition, self._defaults)
+        unit_settings.apply(definition, settings, self._record)
         definition["deploy"]["labels"][supervisor_programs.LABEL] = supervisor_programs.Identity(
             program.group,
             program.name,

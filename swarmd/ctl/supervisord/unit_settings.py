@@ -127,8 +127,11 @@ def _reachable(name: str, limit: int | dict[str, int], node_pid: int) -> int | d
     highest = resource.prlimit(node_pid, getattr(resource, f"RLIMIT_{name.upper()}"))[1]
     if highest < 0 or _may_raise_limits():
         return limit
-    values = limit.values() if isinstance(limit, dict) else (limit, limit)
-    return ulimit(*(value if 0 <= value <= highest else highest for value in values))
+    return ulimit(*(value if 0 <= value <= highest else highest for value in soft_and_hard(limit)))
+
+
+def soft_and_hard(limit: int | Mapping[str, int]) -> tuple[int, int]:
+    return (limit, limit) if isinstance(limit, int) else (limit["soft"], limit["hard"])
 
 
 def _may_raise_limits() -> bool:
@@ -185,6 +188,25 @@ def merge(definition: dict[str, Any], defaults: Mapping[str, Any]) -> None:
             own[name] = text
     definition["ulimits"] = defaults.get("ulimits", {}) | definition["ulimits"]
     definition |= {key: value for key, value in defaults.items() if key not in definition}
+
+
+def apply(definition: dict[str, Any], settings: EndpointSettings, record: StackUnit | None) -> None:
+    """Add what every process of a deployed stack inherits from supervisord and its unit."""
+    definition["ulimits"] = _ulimits(settings, record)
+    merge(definition, record.defaults if record else {})
+
+
+def _ulimits(settings: EndpointSettings, record: StackUnit | None) -> dict[str, Any]:
+    """Return the limits for `minfds` and `minprocs`. Only root can exceed its unit's hard limit."""
+    limits = dict(settings.ulimits)
+    of_unit = record.defaults.get("ulimits", {}) if record else {}
+    for name in limits.keys() & of_unit.keys():
+        minimum = settings.daemon[{"nofile": "minfds", "nproc": "minprocs"}[name]]
+        soft, hard = soft_and_hard(of_unit[name])
+        if record and record.uid and hard >= 0:
+            minimum = min(minimum, hard)
+        limits[name] = ulimit(*(n if n < 0 else max(n, minimum) for n in (soft, hard)))
+    return limits
 
 
 def refresh(

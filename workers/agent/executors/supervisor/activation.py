@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from swarmd.api.networking.sockets import UnixAddress
 from swarmd.api.settings.options import ServiceOptions
+from swarmd.state.unit_view import UnitView
 from swarmd.system import log_paths, trusted_paths
 from swarmd.system.mount_plan import socket_rule
 from workers.agent.executors.errors import RejectedError
@@ -24,13 +25,13 @@ class _Place(NamedTuple):
 
 
 def add_sockets(
-    settings: ProgramSettings, options: ServiceOptions, supervisor_uid: int
+    settings: ProgramSettings, options: ServiceOptions, supervisor_uid: int, view: UnitView
 ) -> ProgramSettings:
     """Return the settings of a new task with its sockets, or raise RejectedError. Blocks."""
     if not options.socket:
         return settings
     paths = {
-        item.path: _resolve(item.path, settings)
+        item.path: _resolve(item.path, settings, view)
         for item in options.socket
         if isinstance(item, UnixAddress)
     }
@@ -51,7 +52,7 @@ def add_sockets(
     )
 
 
-def _resolve(path: str, settings: ProgramSettings) -> _Place:
+def _resolve(path: str, settings: ProgramSettings, view: UnitView) -> _Place:
     """Walk the path here first, so that supervisord never waits for a hung file system."""
     try:
         with accessing(path):
@@ -60,7 +61,9 @@ def _resolve(path: str, settings: ProgramSettings) -> _Place:
             except trusted_paths.UnsafePathError:
                 if settings.sandbox:  # it could direct the socket out of its sandbox
                     raise
-            return _Place(_follow_release_link(path, settings), is_linked=True)
+            view.check(path)  # before any directory is created
+            view.check(real_path := _follow_release_link(path, settings))
+            return _Place(real_path, is_linked=True)
     except OSError as error:
         raise RejectedError(f"socket {path}: {error.strerror}; choose another path") from error
 
@@ -70,7 +73,7 @@ def _follow_release_link(path: str, settings: ProgramSettings) -> str:
     with contextlib.suppress(OSError):
         place = log_paths.locate(path, link_user(settings))
         try:
-            return str(Path(f"/proc/self/fd/{place.directory}").readlink() / place.name)
+            return place.real_path()
         finally:
             os.close(place.directory)
     owner = Path(path).parent.stat().st_uid

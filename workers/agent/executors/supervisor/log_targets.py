@@ -10,6 +10,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api.runtime import host_tasks, log_drivers
 from swarmd.errors import InvalidArgumentError
+from swarmd.state.unit_view import UnitView
 from swarmd.system import log_paths
 from swarmd.system.file_access import User
 from swarmd.system.trusted_paths import UnsafePathError
@@ -46,7 +47,9 @@ def _files(driver: api.Driver, task: api.Task, node: api.Node) -> list[LogTarget
     return targets
 
 
-async def check_files(settings: ProgramSettings, calls: TaskCalls) -> tuple[ProgramSettings, str]:
+async def check_files(
+    settings: ProgramSettings, calls: TaskCalls, view: UnitView
+) -> tuple[ProgramSettings, str]:
     """Return the settings with `log_links` and without unsafe files, and a warning about those.
 
     Raise RejectedError if a file cannot be written for another reason.
@@ -56,31 +59,45 @@ async def check_files(settings: ProgramSettings, calls: TaskCalls) -> tuple[Prog
     with contextlib.suppress(HungPathError):  # A stalled disk must not stop the task.
         for path in sorted({target.address for target in files}):
             try:
-                if await calls.run(_check_writable, path, user, seconds=_CHECK_SECONDS):
-                    settings = replace(settings, log_links=True)
+                linked = await calls.run(_check_writable, path, user, view, seconds=_CHECK_SECONDS)
             except UnsafePathError as error:
                 safe = [target for target in settings.log_targets if target.address != path]
                 settings = replace(settings, log_targets=safe)
                 warning = log_paths.describe_fallback(path, error)
+                continue
+            if linked and view.rules:  # The link could point out of the view after this check.
+                targets = [
+                    replace(target, address=linked) if target.address == path else target
+                    for target in settings.log_targets
+                ]
+                settings = replace(settings, log_targets=targets)
+            elif linked:
+                settings = replace(settings, log_links=True)
     return settings, warning
 
 
-def _check_writable(path: str, user: User | None) -> bool:
-    """Return whether the file is behind a user's link. Raise UnsafePathError or RejectedError."""
-    is_behind_link = False
+def _check_writable(path: str, user: User | None, view: UnitView) -> str:
+    """Return the file's real path if it is behind a user's link, or else "".
+
+    Raise UnsafePathError or RejectedError.
+    """
+    linked = ""
     try:
-        directory, name, is_behind_link = log_paths.locate(path, user)
+        view.check(path)  # before any directory is created
+        place = log_paths.locate(path, user)
         try:
-            os.close(log_paths.open_file(directory, name))
+            if place.is_behind_user_link:
+                view.check(linked := place.real_path())
+            os.close(log_paths.open_file(place.directory, place.name))
         finally:
-            os.close(directory)
+            os.close(place.directory)
     except OSError as error:
         if error.errno in _DISK_ERRORS:  # Nor must a failing one.
-            return is_behind_link
+            return linked
         if isinstance(error, UnsafePathError):
             raise
         raise RejectedError(f"log_driver: cannot write to {path}: {error.strerror}") from error
-    return is_behind_link
+    return linked
 
 
 def _sockets(driver: api.Driver, task: api.Task, node: api.Node) -> list[LogTarget]:

@@ -14,14 +14,16 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.api import tasks
+from swarmd.api import supervisor_programs, tasks
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.runtime import confinement
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.settings import options
 from swarmd.clock import Clock
+from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.state.task_dirs import TaskDirs
+from swarmd.state.unit_view import UnitView
 from swarmd.system.mount_plan import host_path
 from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import (
@@ -92,6 +94,7 @@ class Planner:
     ) -> None:
         self._task = task
         self._directory = directory
+        self._state_dir = dirs.disk
         self._started_mark = dirs.volatile.tasks / task.id / program.STARTED_MARKER
         self._link = link
         self._calls = calls
@@ -129,8 +132,8 @@ class Planner:
 
     async def plan(self) -> Plan:
         """Plan a new program and create its directories, or raise RejectedError."""
-        plan = await self._calls.run(self._prepare_files, await self._host())
-        settings, warning = await check_files(plan.settings, self._calls)
+        plan, view = await self._calls.run(self._prepare_files, await self._host())
+        settings, warning = await check_files(plan.settings, self._calls, view)
         self.warn(warning)
         return replace(plan, settings=settings)
 
@@ -231,16 +234,18 @@ class Planner:
             self._sandbox_host.prepare(level)
         return self._system.look_up(container, options.of_task(self._task), host)
 
-    def _prepare_files(self, host: HostInfo) -> Plan:
+    def _prepare_files(self, host: HostInfo) -> tuple[Plan, UnitView]:
         """Resolve the spec against this host and create the task's directory. Blocks."""
         plan = self._resolve(host)
         container, settings, context = plan.container, plan.settings, plan.context
         file = self._system.find_command(settings, context)
-        settings = activation.add_sockets(settings, options.of_task(self._task), host.uid)
+        rank = supervisor_programs.rank_of(self._task) if settings.path_rules else None
+        view = UnitView(self._state_dir, rank and StackUnit.read(self._state_dir, rank.stack))
+        settings = activation.add_sockets(settings, options.of_task(self._task), host.uid, view)
         mounts = program.mounts(container, self._volumes, host.uid)
         self._make_directories()
         mounts += self._network.mounts(host.uid)
-        return Plan(container, replace(settings, file=file, mounts=mounts), context)
+        return Plan(container, replace(settings, file=file, mounts=mounts), context), view
 
     def _adopt(self, host: HostInfo, pid: int) -> Plan:
         container = self._expand(self._task, self._network.port)

@@ -16,6 +16,8 @@ from swarmd import api
 from swarmd.api.runtime import host_tasks
 from swarmd.clock import SystemClock
 from swarmd.errors import InvalidArgumentError
+from swarmd.state.state_dir import StateDir
+from swarmd.state.unit_view import UnitView
 from swarmd.system import external_rotation, trusted_paths
 from tests.support import builders
 from workers.agent.executors.errors import RejectedError
@@ -61,10 +63,11 @@ def configure(name: str, options: dict[str, object]) -> ProgramSettings:
     return replace(SETTINGS, log_targets=log_targets.resolve(task, NODE))
 
 
-def check(settings: ProgramSettings, *, unsafe: str = "") -> ProgramSettings:
+def check(settings: ProgramSettings, *, unsafe: str = "", record=None) -> ProgramSettings:
     """Return the checked settings. An unsafe file is left out, and the warning has the reason."""
     calls = TaskCalls(PathCalls(SystemClock()), builders.task(), print)
-    result, warning = asyncio.run(log_targets.check_files(settings, calls))
+    view = UnitView(StateDir(Path("/nonexistent")), record)
+    result, warning = asyncio.run(log_targets.check_files(settings, calls, view))
     assert (unsafe in warning and not result.log_targets) if unsafe else not warning
     return result
 
