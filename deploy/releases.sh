@@ -20,8 +20,16 @@ runs_from() { grep -qsF -- "$1" /proc/[0-9]*/cmdline; } # succeed if any process
 release() { basename "$(readlink "$opt/$1" 2>/dev/null)" 2>/dev/null || true; }
 
 # write_file PATH: replace a file with standard input, atomically and durably.
-write_file() { cat >"$1.tmp" && sync "$1.tmp" && mv -fT "$1.tmp" "$1"; }
-flush() { sync -f "$opt" "$root/etc"; }
+write_file() { cat >"$1.tmp" && sync "$1.tmp" && mv -fT "$1.tmp" "$1" && sync "${1%/*}"; }
+
+# flush: sync each file system that an installation changes.
+flush() {
+  local path paths=()
+  for path in "$opt" "$etc" "$root"/{opt,etc,etc/systemd/system,usr/local/bin,usr/local/share,var/lib/swarmd}; do
+    [ ! -e "$path" ] || paths+=("$path")
+  done
+  sync -f "${paths[@]}"
+}
 
 # Succeed if the Debian package made this installation or has taken it over.
 is_packaged() { [ -e "$opt/packaged" ]; }
@@ -110,8 +118,10 @@ place_settings() {
   fi
   local prefix=
   case $(release current) in first | 0.[12].*) [ ! -e "$opt/latest" ] || prefix=$options_wrapper ;; esac
-  sed -i --follow-symlinks -E "s|^command=($options_wrapper)?$released |command=$prefix$released |" "$conf"
-  sync "$conf"
+  conf=$(readlink -f "$conf")
+  cp -p "$conf" "$conf.tmp" # write_file then keeps its owner and mode
+  # shellcheck disable=SC2094 # write_file replaces the file only after the end of its input.
+  sed -E "s|^command=($options_wrapper)?$released |command=$prefix$released |" "$conf" | write_file "$conf"
 }
 
 # prepare_release: install a new release and set $new to its directory. The host does not use it yet.
@@ -210,5 +220,6 @@ remove_releases() {
   unlink_from "$root/usr/local/share"
   rm -rf -- "$opt" "$needrestart"
   rmdir -- "${needrestart%/*}" "$root/etc/needrestart" 2>/dev/null || true
+  flush || true # a failing disk must not prevent the removal
   say "removed; the state is still in $root/var/lib/swarmd"
 }

@@ -76,7 +76,7 @@ def test_release_is_flushed_before_it_becomes_current(install, tmp_path, monkeyp
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     install()
     flushed = (tmp_path / "flushed").read_text().splitlines()
-    assert ["releases", "bin current latest releases"] == flushed
+    assert ["releases", *["bin current latest releases"] * 2] == flushed
 
 
 def test_edited_needrestart_exemption_is_kept(install, tmp_path):
