@@ -19,6 +19,7 @@ from swarmd.errors import CorruptStateError, InvalidArgumentError
 from swarmd.security import key_file
 from swarmd.security.identity import ROLES, Identity
 from swarmd.state.state_dir import StateDir, replace_file
+from swarmd.system.flushing import flush
 
 PUBLIC_FILE: Final = 0o644
 _NO_NAME: Final = x509.Name([])
@@ -177,6 +178,7 @@ class NodeCertificates:
             replace_file(_staged_path(path), self.certificate_pem, PUBLIC_FILE)
             key_file.write(key, self.key_pem, headers, unlock_key)
             _staged_path(path).replace(path)
+            flush(path.parent)
 
     def tls_info(self) -> api.NodeTLSInfo:
         """Return the trust root and certificate issuer to report to managers."""

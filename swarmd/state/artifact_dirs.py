@@ -11,6 +11,7 @@ from typing import Final
 
 from swarmd.state.state_dir import StateDir, make_directory
 from swarmd.system import trusted_paths
+from swarmd.system.flushing import flush
 from swarmd.system.trees import remove_tree
 
 RECORD_SUFFIX: Final = ".json"
@@ -65,6 +66,7 @@ class ArtifactDirs:
             return
         for directory in (self.current, self.archives, self.releases, self.writable):
             remove_tree(directory)
+        flush(self.root)
 
 
 def make_traversable(directory: Path) -> None:
@@ -78,3 +80,4 @@ def make_traversable(directory: Path) -> None:
             raise
     else:
         directory.chmod(_TRAVERSE_MODE)  # regardless of the umask
+        flush(directory, directory.parent)

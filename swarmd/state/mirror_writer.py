@@ -3,7 +3,6 @@
 import contextlib
 import threading
 import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -17,11 +16,14 @@ _RETRY_SECONDS: Final = 1.0
 
 
 class MirroredFile:
-    """The writer of a file. Its methods block for about a second at most."""
+    """The writer of a file. Its methods block for about a second at most.
 
-    def __init__(self, path: Path, save: Callable[[Path, bytes], None] = replace_file) -> None:
+    Unless it `waits` for the disk, every write goes to the mirror first, and is synced afterwards.
+    """
+
+    def __init__(self, path: Path, *, waits: bool = True) -> None:
         self.path = path
-        self._save = save
+        self._waits = waits
         self._condition = threading.Condition()
         self._pending: bytes | None = None
         self._is_flushing = False
@@ -43,9 +45,10 @@ class MirroredFile:
         """Replace the content. Failures are logged, not raised."""
         with self._condition:
             self._queue(data)
-            self._condition.wait_for(
-                lambda: self._pending is None or self._is_behind, _STALL_SECONDS
-            )
+            if self._waits or not _has_mirror(self.path):
+                self._condition.wait_for(
+                    lambda: self._pending is None or self._is_behind, _STALL_SECONDS
+                )
             if self._pending is None:
                 return
             self._is_behind, self._is_mirrored = True, False
@@ -70,7 +73,7 @@ class MirroredFile:
             data = self._pending
             assert data is not None
             try:
-                self._save(self.path, data)
+                replace_file(self.path, data)
             except OSError as error:
                 if not has_failed:
                     details = fields(file=self.path, reason=error)
@@ -101,3 +104,10 @@ class MirroredFile:
         self._pending = None
         self._is_flushing = self._is_behind = self._is_mirrored = False
         self._condition.notify_all()
+
+
+def _has_mirror(path: Path) -> bool:
+    try:
+        return mirror_path(path).parent.is_dir()
+    except OSError:
+        return False

@@ -19,6 +19,7 @@ from typing import Any, Final, Self
 
 from swarmd.errors import CorruptStateError
 from swarmd.state.state_dir import replace_file
+from swarmd.system.flushing import flush
 from swarmd.system.trees import remove_tree
 
 MOVING: Final = "moving"  # the first member, while the store is being migrated into etcd
@@ -139,6 +140,7 @@ def discard(directory: Path) -> None:
     with contextlib.suppress(FileNotFoundError):
         directory.stat()  # On a read-only disk, renaming a missing directory is another error.
         directory.rename(next(name for name in names if not name.exists()))
+        flush(directory.parent)
     sweep(directory)
 
 

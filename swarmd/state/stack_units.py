@@ -8,7 +8,7 @@ import json
 from dataclasses import asdict, dataclass, field
 from typing import Any, Final, Self
 
-from swarmd.state.state_dir import PRIVATE_DIR, StateDir, remove_file, update_file
+from swarmd.state.state_dir import StateDir, make_directory, remove_file, update_file
 
 _SUFFIX: Final = ".v1.json"
 
@@ -43,7 +43,7 @@ class StackUnit:
         )
 
     def save(self, state_dir: StateDir) -> None:
-        state_dir.stack_units.mkdir(PRIVATE_DIR, exist_ok=True)
+        make_directory(state_dir.stack_units)
         data = json.dumps(asdict(self), sort_keys=True).encode()
         update_file(state_dir.stack_units / f"{self.stack}{_SUFFIX}", data)
 

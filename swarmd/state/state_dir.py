@@ -1,4 +1,8 @@
-"""The paths in a node's state directory, and atomic file replacement."""
+"""The paths in a node's state directory, and the helpers that change its files.
+
+The helpers' changes survive a power cut, except for those of `swap_file`. Code that changes a file
+without them calls `flush`, or has a comment with the reason why a later start does not need that.
+"""
 
 import contextlib
 import os
@@ -9,11 +13,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from swarmd.system.flushing import flush
 from swarmd.system.memory_directory import MemoryDirectory, NoTmpfsError, lasting_parents
 
 PRIVATE_DIR: Final = 0o700
 _OTHERS_WRITE: Final = 0o022
-_READABLE_DIR: Final = 0o755
+READABLE_DIR: Final = 0o755
 PRIVATE_FILE: Final = 0o600
 MAX_SOCKET_PATH_BYTES: Final = 107  # the kernel's limit for Unix sockets
 _TEMPORARY_SUFFIX_BYTES: Final = 9
@@ -282,16 +287,20 @@ class StateDir:
                 make_directory(path)
 
 
-def make_directory(directory: Path) -> None:
-    """Create an owner-only directory. On a stalled disk, mkdir would block even if it exists."""
-    if not directory.is_dir():
-        directory.mkdir(mode=PRIVATE_DIR, exist_ok=True)
+def make_directory(directory: Path, mode: int = PRIVATE_DIR) -> None:
+    """Create a directory and any missing parents, all with the mode. May raise OSError."""
+    if not directory.is_dir():  # On a stalled disk, mkdir would block even if it exists.
+        if not directory.parent.exists():
+            make_directory(directory.parent, mode)
+        directory.mkdir(mode=mode, exist_ok=True)
+        flush(directory.parent)
 
 
 def remove_file(path: Path) -> None:
     """Delete a file if it exists. On a read-only disk, unlink would fail even if it does not."""
     if os.path.lexists(path):
         path.unlink(missing_ok=True)
+        flush(path.parent)
 
 
 def make_private(directory: Path) -> None:
@@ -300,9 +309,7 @@ def make_private(directory: Path) -> None:
     The modes are restricted regardless of the umask, because a user who can write to a parent could
     replace the directory.
     """
-    for parent in reversed(directory.parents):
-        if not parent.exists():
-            parent.mkdir(mode=_READABLE_DIR, exist_ok=True)
+    make_directory(directory.parent, READABLE_DIR)
     make_directory(directory)
     info = directory.stat()
     mode = stat.S_IMODE(info.st_mode)
@@ -357,8 +364,7 @@ def make_socket_directory(directory: Path) -> Path:
     """
     socket = usual_supervisord_socket(directory)
     if socket.parent == directory:
-        if not directory.is_dir():
-            directory.mkdir(mode=PRIVATE_DIR, parents=True, exist_ok=True)
+        make_directory(directory)
         return socket
     with contextlib.suppress(FileExistsError):
         socket.parent.mkdir(mode=PRIVATE_DIR)
@@ -396,7 +402,7 @@ def update_file(path: Path, data: bytes) -> None:
 
 
 def fsync_path(path: Path) -> None:
-    """Flush a file's contents or a directory's entries to disk."""
+    """Like `flush`, but wait for the disk, and raise OSError if it fails."""
     descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)
@@ -405,10 +411,10 @@ def fsync_path(path: Path) -> None:
 
 
 def swap_file(path: Path, data: bytes, mode: int = PRIVATE_FILE) -> None:
-    """Replace a file atomically without syncing it, so that a host crash may lose it.
+    """Replace a file atomically without syncing it, so that a power cut may lose or empty it.
 
-    This is faster than `replace_file`, for data that changes often and can be rebuilt. It supports
-    one writer at a time and may raise OSError.
+    This is for files that are valid only during this boot. It supports one writer at a time and may
+    raise OSError.
     """
     temporary = path.with_name(f".{path.name}.new")
     temporary.touch(PRIVATE_FILE)

@@ -1,7 +1,8 @@
 """The small files that a task needs in order to start, such as its port and its resolv.conf.
 
 They are written to the node's tmpfs, so that a start does not depend on the disk. A copy follows on
-disk, for the next boot and for releases before 0.4.0, unless the disk fails.
+disk, for the next boot and for releases before 0.4.0, unless the disk fails. Only the files that a
+start after a boot does not write again are synced.
 """
 
 import contextlib
@@ -14,6 +15,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from swarmd.state.state_dir import PRIVATE_DIR, PRIVATE_FILE, StateDir, swap_file
+from swarmd.system.flushing import flush
 from swarmd.system.trees import remove_tree
 
 T = TypeVar("T")
@@ -47,6 +49,12 @@ class TaskDirs:
         self.write_both(lambda root: write_file(root.tasks / task_id / name, data, mode))
         return self.volatile.tasks / task_id / name
 
+    def keep(self, task_id: str, name: str) -> None:
+        """Sync the copy of a file that `write` has written, in the background."""
+        path = self.disk.tasks / task_id / name
+        with contextlib.suppress(RuntimeError):  # Out of threads.
+            on_disk(partial(flush, path, path.parent, self.disk.tasks, seconds=0))
+
     def find(self, task_id: str, name: str) -> Path:
         """Return the path of a task's file, which may be from an earlier boot or release."""
         path = self.volatile.tasks / task_id / name
@@ -57,7 +65,7 @@ class TaskDirs:
         path = self.disk.tasks / task_id / _SHUTDOWN_MARK
         try:
             marked_at = path.stat().st_mtime
-            path.unlink()
+            path.unlink()  # If it returns after a power cut, the file of outages shows that.
         except OSError:
             return 0.0
         return marked_at
@@ -80,13 +88,15 @@ class TaskDirs:
             remove_tree(self.volatile.tasks / task_id)
 
 
-def mark_shutdown(directory: Path) -> None:
-    """Record in a task's directory on the disk that `swarmd stop --tasks` is stopping it."""
-    with contextlib.suppress(OSError):  # A full disk must not prevent the stop.
-        write_file(directory / _SHUTDOWN_MARK, b"")
+def mark_shutdown(*directories: Path) -> None:
+    """Record in tasks' directories on the disk that `swarmd stop --tasks` is stopping them."""
+    for directory in directories:
+        with contextlib.suppress(OSError):  # A full disk must not prevent the stop.
+            write_file(directory / _SHUTDOWN_MARK, b"")
+    flush(*directories, *{directory.parent for directory in directories})
 
 
 def write_file(path: Path, data: bytes, mode: int = PRIVATE_FILE) -> None:
-    """Replace a file in a task's directory, creating the directory. May raise OSError."""
+    """Replace a file in a task's directory, creating the directory, without a sync."""
     path.parent.mkdir(PRIVATE_DIR, exist_ok=True)
     swap_file(path, data, mode)

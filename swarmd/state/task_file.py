@@ -13,7 +13,7 @@ from swarmd import api
 from swarmd.errors import CannotBootError, UnavailableError
 from swarmd.state.spill_file import SpillFile
 from swarmd.state.sqlite_reading import CORRUPT, NO_SPACE, describe_error, read_database
-from swarmd.state.state_dir import PRIVATE_DIR, PRIVATE_FILE, StateDir, fsync_path
+from swarmd.state.state_dir import PRIVATE_FILE, StateDir, fsync_path, make_directory
 
 _FORMAT: Final = 1
 _MIN_FILE_BYTES: Final = 512  # The smallest SQLite page.
@@ -151,7 +151,7 @@ class TaskFile:
 
     def _create(self, changes: Changes) -> None:
         """Create the database atomically, so that an empty file always means damage."""
-        self.path.parent.mkdir(mode=PRIVATE_DIR, exist_ok=True)
+        make_directory(self.path.parent)
         temporary = self.path.with_name(f".{self.path.name}.new")
         for stale in (temporary, Path(f"{temporary}-journal")):
             stale.unlink(missing_ok=True)

@@ -15,6 +15,7 @@ from swarmd.clock import Clock
 from swarmd.concurrency import Changes, background, time_limit, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
+from swarmd.system.flushing import STALL_SECONDS
 
 log = get_logger(__name__)
 V = TypeVar("V")
@@ -22,8 +23,6 @@ V_contra = TypeVar("V_contra", contravariant=True)
 
 SLOW_SECONDS: Final = 0.5
 """The longest that `flush` waits."""
-STALL_SECONDS: Final = 5.0
-"""The duration at which a write is reported as a problem."""
 RETRY_SECONDS: Final = 1.0
 _CLOSE_SECONDS: Final = 2.0
 

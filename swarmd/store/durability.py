@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import networks
+from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.node_loss_pb2 import Lease
 from swarmd.store.events import AnyChange, Created, Deleted, Updated
 from swarmd.store.tables import KIND_BY_NAME
@@ -37,6 +38,8 @@ _REMOVABLE: Final = (api.Service, api.Network, api.Secret, api.Config)
 def durability(change: AnyChange, tx: ReadTx) -> Durability:
     """Classify a change. Anything that is not listed must be saved."""
     obj = change.object
+    if isinstance(obj, Deployment) and not isinstance(change, Deleted):
+        return Durability.PREFERRED  # Its command may change only tasks, as a replica's stop does.
     if isinstance(obj, _BOOKKEEPING):
         return Durability.OPTIONAL
     if isinstance(obj, Lease):  # A reboot of the manager also ends the tasks on its own node.

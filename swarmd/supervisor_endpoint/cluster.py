@@ -150,10 +150,10 @@ class Cluster:
             self._requests.get()()
             self.wake()  # the next iteration acts on the result
 
-    def as_node(self, function: Callable[[], T]) -> T:
+    def as_node(self, function: Callable[[], T], seconds: float = _CALL_SECONDS) -> T:
         """Run a blocking function with the node's rights, or raise TimeoutError."""
         future = asyncio.run_coroutine_threadsafe(asyncio.to_thread(function), self._loop)
-        return future.result(_CALL_SECONDS)
+        return future.result(seconds)
 
     def _replace(self, services: Iterable[api.Service], found: Sequence[api.Task]) -> None:
         for task in () if self.has_manager else found:  # the agent may not have reconnected yet

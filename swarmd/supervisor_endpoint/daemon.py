@@ -120,7 +120,7 @@ class Daemon(Supervisor):  # type: ignore[misc]
             self._finish_removals()
         except SwarmError as error:
             self.options.logger.critical(f"failed to change the groups: {error}")
-        self.unfinished_stops.save(is_last=self.is_ending)
+        self.unfinished_stops.save()  # before the stops that it lists are stored
         while self._changes:
             self._submit(self._changes.pop(0))
         if self.cluster.is_upgraded:  # the node restarts this process with the new version

@@ -117,6 +117,7 @@ class Interface(Original):  # type: ignore[misc]
         if process.state not in RUNNING_STATES:
             self._end_retries([process])
             self.supervisord.unfinished_stops.discard([process.view.task.id])
+            self.supervisord.unfinished_stops.save()
             raise RPCError(Faults.NOT_RUNNING, name)
         client = limits.Channel.current.stops
         client.task_ids.add(process.view.task.id)
@@ -134,6 +135,7 @@ class Interface(Original):  # type: ignore[misc]
             client.pending -= 1
         if not (client.pending or self.supervisord.is_ending):
             self.supervisord.unfinished_stops.discard(client.task_ids)
+            self.supervisord.unfinished_stops.save()
         return result
 
     @_override()
@@ -147,7 +149,7 @@ class Interface(Original):  # type: ignore[misc]
         # This is no stop by name, so it is never confirmed, and the next boot undoes it.
         unfinished = self.supervisord.unfinished_stops
         unfinished.add(item.view.task.id for item in self.supervisord.programs() if item.is_wanted)
-        unfinished.save(is_last=True)
+        unfinished.save()
         self._end_retries(process for _, process in self._getAllProcesses())
         stop_all = make_allfunc(self._getAllProcesses(), isRunning, self._stop, wait=wait)
         stop_all.delay = limits.RESPONSE_POLL_SECONDS

@@ -6,17 +6,14 @@ only until a start is refused. The file lists the tasks of the other stops.
 """
 
 import contextlib
-import time
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Final
 
-from swarmd.state.state_dir import PRIVATE_DIR, remove_file, replace_file
+from swarmd.state.state_dir import make_directory, remove_file, replace_file
 from swarmd.supervisor_endpoint.cluster import Cluster
-
-_SAVE_SECONDS: Final = 1.0  # most stops finish sooner, and need no write
+from swarmd.system.flushing import STALL_SECONDS
 
 
 @dataclass(slots=True)
@@ -33,7 +30,7 @@ class UnfinishedStops:
         self._path = cluster.state_dir.stack_units / f"{stack}.stops-v1"
         self._saved = cluster.as_node(partial(_read, self._path))
         self._task_ids = set(self._saved)
-        self._save_at = 0.0
+        self._is_saving = False
 
     def __contains__(self, task_id: str) -> bool:
         return task_id in self._task_ids
@@ -47,17 +44,23 @@ class UnfinishedStops:
     def clear(self) -> None:
         self._task_ids.clear()
 
-    def save(self, *, is_last: bool) -> None:
-        """Store any changes, at most once a second unless this may be the last opportunity."""
-        if self._task_ids == self._saved:
-            self._save_at = 0.0
-            return
-        self._save_at = self._save_at or time.monotonic() + _SAVE_SECONDS
-        if is_last or time.monotonic() >= self._save_at:
-            self._save_at = 0.0
-            with contextlib.suppress(OSError):  # the next pass tries again
-                self._cluster.as_node(partial(_write, self._path, set(self._task_ids)))
-                self._saved = set(self._task_ids)
+    def save(self) -> None:
+        """Store any changes. If the disk fails or stalls, a later call tries again."""
+        if self._task_ids != self._saved and not self._is_saving:
+            self._is_saving = True
+            with contextlib.suppress(OSError):
+                self._cluster.as_node(partial(self._write, set(self._task_ids)), STALL_SECONDS)
+
+    def _write(self, task_ids: set[str]) -> None:
+        try:
+            if task_ids:
+                make_directory(self._path.parent)
+                replace_file(self._path, "\n".join(sorted(task_ids)).encode())
+            else:
+                remove_file(self._path)
+            self._saved = task_ids
+        finally:
+            self._is_saving = False
 
 
 def _read(path: Path) -> set[str]:
@@ -65,10 +68,3 @@ def _read(path: Path) -> set[str]:
         return set(path.read_text(errors="replace").split())
     except OSError:
         return set()
-
-
-def _write(path: Path, task_ids: set[str]) -> None:
-    if not task_ids:
-        return remove_file(path)
-    path.parent.mkdir(PRIVATE_DIR, exist_ok=True)
-    return replace_file(path, "\n".join(sorted(task_ids)).encode())

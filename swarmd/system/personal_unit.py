@@ -14,7 +14,8 @@ from typing import Final
 
 from swarmd import locations
 from swarmd.launcher import swarmd_command
-from swarmd.state.state_dir import update_file
+from swarmd.state.state_dir import READABLE_DIR, make_directory, update_file
+from swarmd.system.flushing import flush
 
 UNIT: Final = "swarmd.service"
 _LINGERING: Final = Path("/var/lib/systemd/linger")
@@ -94,10 +95,11 @@ def install() -> bool:
     if (text := _render(*programs)) in ("", old):
         return False
     with contextlib.suppress(OSError):  # the user is then advised to use a crontab
-        _link().parent.mkdir(parents=True, exist_ok=True)
+        make_directory(_link().parent, READABLE_DIR)
         update_file(path, text.encode())
         if not old:
             _link().symlink_to(path)
+            flush(_link().parent)
     return True
 
 

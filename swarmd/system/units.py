@@ -1,9 +1,13 @@
 """Control and query systemd units."""
 
 import os
+import re
 import subprocess
+from collections.abc import Sequence
+from pathlib import Path
 
 from swarmd.errors import UnavailableError
+from swarmd.system.flushing import STALL_SECONDS, flush
 
 
 def systemctl(*arguments: str, timeout: float | None = None) -> str:
@@ -25,7 +29,19 @@ def systemctl(*arguments: str, timeout: float | None = None) -> str:
         raise UnavailableError(f"cannot run systemctl: {error.strerror}") from error
     if result.returncode:
         raise UnavailableError(f"`{' '.join(command)}` failed: {result.stderr.strip()}")
+    if "enable" in arguments or "disable" in arguments:  # systemd does not sync the links
+        flush_links(arguments)
     return result.stdout
+
+
+def flush_links(arguments: Sequence[str] = (), seconds: float = STALL_SECONDS) -> None:
+    """Sync the links that enable the units of the systemd that systemctl's arguments select."""
+    directory = Path("/etc/systemd/system")
+    if "--user" in arguments:
+        user = "".join(re.findall(r"--machine=(\S+)@", " ".join(arguments)))
+        directory = Path(os.path.expanduser(f"~{user}/.config/systemd/user"))  # noqa: PTH111
+    links = (*directory.glob("*.wants"), *directory.glob("*.requires"))
+    flush(directory, *links, seconds=seconds)
 
 
 def show_unit(*arguments: str) -> dict[str, str]:

@@ -115,7 +115,7 @@ async def join(link: ParentLink, clock: Clock, rng: Random) -> None:
     elif not config.join_addr or (not config.join_token and state_dir.remotes.exists()):
         return
     await enroll(config, state_dir, clock, rng)
-    state_dir.join_settings.unlink(missing_ok=True)  # Do not store the token longer than needed.
+    remove_file(state_dir.join_settings)  # Do not store the token longer than needed.
 
 
 def node_report(certificates: NodeCertificates, role: str = "") -> NodeChanged:

@@ -154,7 +154,7 @@ class Runtime:
         self.log_archive = LogArchive(state_dir.retained_logs, config.max_retained_log_bytes, clock)
         self.reporter = Reporter(clock, rng)
         self._outages = Outages(
-            host.network.file(state_dir.outages, is_durable=True),
+            host.network.file(state_dir.outages),
             [record.task for record in db.records if record.assigned],
             boot=host.boot,
             dirs=dirs,

@@ -15,7 +15,7 @@ from swarmd.rpc.tunnel import Tunnels
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER, WORKER
 from swarmd.security.tls import manager_context
-from swarmd.state.state_dir import StateDir, replace_file
+from swarmd.state.state_dir import StateDir, remove_file, replace_file
 
 log = get_logger(__name__)
 
@@ -104,7 +104,7 @@ class Dialer:
             replace_file(marker, worker_reason.encode())
         certificates.save(self._state_dir)
         if not worker_reason:
-            marker.unlink(missing_ok=True)
+            remove_file(marker)
 
 
 @asynccontextmanager

@@ -32,6 +32,7 @@ from swarmd.security.backup_format import (
     encode_passphrase,
 )
 from swarmd.state.state_dir import fsync_path
+from swarmd.system.flushing import flush_user_files
 from swarmd.text import first_line
 
 _STDOUT: Final = Path("-")
@@ -198,6 +199,7 @@ def _open_atomic(file: Path, *, force: bool) -> Iterator[BinaryIO]:
     if file == _STDOUT:
         yield sys.stdout.buffer
         sys.stdout.buffer.flush()
+        flush_user_files([Path("/dev/stdout")])
         return
     descriptor, temporary = tempfile.mkstemp(prefix=f".{file.name}.", dir=file.parent)  # mode 0600
     try:

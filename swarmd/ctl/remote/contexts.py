@@ -56,11 +56,11 @@ def edit() -> Iterator[Contexts]:
     """Yield the contexts and then save them. Concurrent edits wait for each other."""
     import fcntl  # noqa: PLC0415 - most commands only read the file
 
-    from swarmd.state.state_dir import replace_file  # noqa: PLC0415
+    from swarmd.state.state_dir import make_private, replace_file  # noqa: PLC0415
 
     path = Path(contexts_path())
     try:
-        path.parent.mkdir(0o700, parents=True, exist_ok=True)
+        make_private(path.parent)
         with path.with_suffix(".lock").open("ab") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             contexts = load()

@@ -1,6 +1,7 @@
 """Read a stack's supervisord.conf, and convert its programs to services in memory."""
 
 import contextlib
+import glob
 import io
 import os
 import re
@@ -28,6 +29,7 @@ from swarmd.ctl.supervisord import log_files, unit_settings
 from swarmd.ctl.supervisord.predecessor import Predecessor
 from swarmd.ctl.supervisord.settings import SERVICE, EndpointSettings, find_user
 from swarmd.state.stack_units import StackUnit
+from swarmd.system.flushing import flush_user_files
 
 _DAEMON_OPTIONS: Final = (
     "identifier loglevel logfile logfile_maxbytes logfile_backups pidfile user minfds minprocs"
@@ -66,6 +68,7 @@ class Source:
             reason = "has no [supervisord] section: deploy the file that includes it, or add one"
             raise ConversionError(reason, Location(settings.file))
         config.notices += supervisor.drop_node(config)
+        _flush(config)
         self._check_variables()
         resolve_place(config, settings.predecessor, settings.directory)
         self.umask: int = config.daemon["umask"]
@@ -161,6 +164,13 @@ class Source:
             " ".join(log_files.streams(program)),
         ).encode()
         return definition
+
+
+def _flush(config: Config) -> None:
+    """Sync the files and their deletions. A boot would remove the programs of an emptied one."""
+    patterns = list(map(Path, config.patterns))
+    directories = (name for path in patterns for name in glob.glob(str(path.parent)))  # noqa: PTH207
+    flush_user_files([*patterns, *map(Path, (*config.files, *directories))])
 
 
 def resolve_place(config: Config, old: Predecessor | None, directory: str) -> None:

@@ -19,7 +19,7 @@ from swarmd.errors import FailedPreconditionError, UnavailableError
 from swarmd.state.mirror import read_report
 from swarmd.state.stack_gates import Gate, Phase
 from swarmd.state.stack_units import StackUnit
-from swarmd.state.state_dir import StateDir, replace_file
+from swarmd.state.state_dir import READABLE_DIR, StateDir, make_directory, remove_file, replace_file
 from swarmd.system.trees import remove_tree
 from swarmd.system.units import show_unit, systemctl
 
@@ -198,7 +198,7 @@ def give_back(old: Predecessor) -> None:
     if HOLDER in show_unit("--", old.unit).get("ExecStart", ""):
         systemctl("stop", "--", old.unit)
     was_disabled = old.is_enabled and is_blocked(old.unit)
-    _needrestart_path(old.unit).unlink(missing_ok=True)
+    remove_file(_needrestart_path(old.unit))
     _replace_drop_in(old.unit, "", "")
     if was_disabled:
         systemctl("enable", "--", old.unit)
@@ -207,7 +207,7 @@ def give_back(old: Predecessor) -> None:
 def forget(record: StackUnit, state_dir: StateDir) -> None:
     """Let the stack run without a unit. A holder exits, and stops nothing."""
     record.delete(state_dir)
-    _needrestart_path(record.name).unlink(missing_ok=True)
+    remove_file(_needrestart_path(record.name))
     if (gate := Gate.of_unit(state_dir, record.stack)).exists:
         Gate(state_dir.volatile.gates / record.stack).enter(gate.phase)
         remove_tree(gate.directory)
@@ -237,7 +237,7 @@ def _replace_drop_in(unit: str, text: str, root: str) -> None:
     if text:
         _write(drop_in_path(unit, root), text)
     for path in (drop_in_path(unit, place) for place, own in wanted.items() if not own):
-        path.unlink(missing_ok=True)
+        remove_file(path)
         with contextlib.suppress(OSError):
             path.parent.rmdir()
     systemctl("daemon-reload")
@@ -248,5 +248,5 @@ def _needrestart_path(unit: str) -> Path:
 
 
 def _write(path: Path, text: str) -> None:
-    path.parent.mkdir(parents=True, exist_ok=True)
+    make_directory(path.parent, READABLE_DIR)
     replace_file(path, text.encode(), 0o644)

@@ -20,6 +20,7 @@ from swarmd.ctl.supervisord.predecessor import DROP_IN_NAME, is_supervisord_comm
 from swarmd.ctl.supervisord.settings import EndpointSettings, find_user, is_inherited
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.state.stack_units import StackUnit
+from swarmd.system.flushing import flush_user_files
 from swarmd.system.units import show_unit
 from swarmd.text import is_unicode
 
@@ -229,9 +230,17 @@ def refresh(
 def read_into(record: StackUnit, node_pid: int = 0) -> list[str]:
     """Store the unit's current settings in its record, and return the warnings."""
     record.defaults, notices = convert(record.name, node_pid)
+    flush_user_files(_list_files(record.name))  # a boot reads them again
     if not has_wrapper(record.name):
         record.predecessor |= read_place(show_unit("--", record.name))
     return list(map(str, notices))
+
+
+def _list_files(name: str) -> Iterator[Path]:
+    unit = load(name)
+    yield from (Path(item.location.file) for item in unit.service.peek("*"))
+    for directive in unit.service.take_list("EnvironmentFile"):
+        yield Path(unit.expand(directive.value).removeprefix("-"))
 
 
 def with_place(settings: EndpointSettings, record: StackUnit) -> EndpointSettings:

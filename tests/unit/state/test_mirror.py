@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmd.state import mirror
+from swarmd.state import mirror, mirror_writer
 from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import StateDir, replace_file
 from tests.support.cluster import wait
@@ -39,14 +39,18 @@ def test_content_is_readable_on_a_full_disk_and_saved_later(path):
     wait_saved(path, b"newer")
 
 
-def test_stalled_write_does_not_block_later_ones(path):
+@pytest.mark.parametrize("waits", [True, False])
+def test_stalled_write_does_not_block_later_ones(path, monkeypatch, waits):
     resumed = threading.Event()
 
-    def save(path: Path, data: bytes) -> None:
-        resumed.wait()
-        replace_file(path, data)
+    def save(target: Path, data: bytes) -> None:
+        if target == path:
+            resumed.wait()
+        replace_file(target, data)
 
-    file = MirroredFile(path, save)
+    monkeypatch.setattr(mirror_writer, "replace_file", save)
+    monkeypatch.setattr(mirror_writer, "_STALL_SECONDS", 0.01 if waits else None)
+    file = MirroredFile(path, waits=waits)
     file.write(b"new")
     file.write(b"newer")
     assert b"newer" == mirror.read(path)

@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 
-from swarmd.state.write_behind import SLOW_SECONDS, STALL_SECONDS, WriteBehind
+from swarmd.state.write_behind import SLOW_SECONDS, WriteBehind
+from swarmd.system.flushing import STALL_SECONDS
 from tests.fakes.clock import FakeClock
 
 

@@ -34,7 +34,7 @@ from swarmd.launcher import python_command
 from swarmd.logs import fields, get_logger
 from swarmd.state.artifact_dirs import RECORD_SUFFIX, ArtifactDirs
 from swarmd.state.state_dir import replace_file
-from swarmd.system.libc import LIBC
+from swarmd.system.flushing import flush, flush_file_system
 from swarmd.system.trees import remove_tree
 from workers.agent.artifacts import writable
 from workers.agent.artifacts.links import CurrentLinks
@@ -275,9 +275,7 @@ class ArtifactCache:
         """Write the record once the files would survive a power failure."""
         record = {"format": FORMAT, "digest": release.source.digest, "uid": uid}
         try:
-            descriptor = os.open(self.dirs.releases, os.O_RDONLY)
-            LIBC.syncfs(descriptor)
-            os.close(descriptor)
+            flush_file_system(self.dirs.releases)
             replace_file(self.dirs.record(release.name), json.dumps(record).encode())
         except OSError as error:
             raise limits.disk_error(error, self.dirs.releases) from error
@@ -292,6 +290,8 @@ def _link_if_intact(upload: Path, archive: Path) -> None:
 
 def _remove_release(path: Path) -> None:
     """Delete a release. Move what is left aside, where the next sweep finds it."""
+    if path.exists():
+        flush(path.parent)  # Its record must not return without its files.
     if not remove_tree(path, of_task=True):
         with contextlib.suppress(OSError):
             path = path.rename(path.with_name(f"deleted-{secrets.token_hex(8)}"))

@@ -25,7 +25,7 @@ from swarmd.api.settings import options
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.state.artifact_dirs import ArtifactDirs, make_traversable
-from swarmd.state.state_dir import fsync_path
+from swarmd.state.state_dir import fsync_path, remove_file
 from workers.common.reconcile import Failures
 
 log = get_logger(__name__)
@@ -143,7 +143,7 @@ class CurrentLinks:
         if release is None:
             if os.path.islink(link):  # noqa: PTH114 - never raises
                 self._dirs.check_owner()
-                link.unlink()
+                remove_file(link)
             return
         target = Path("../releases", release.name, release.source.directory)
         if link.is_symlink() and link.readlink() == target:

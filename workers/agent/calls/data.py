@@ -16,6 +16,7 @@ from swarmd.concurrency import wait_any
 from swarmd.errors import FailedPreconditionError, NotFoundError, SwarmError, UnimplementedError
 from swarmd.rpc.node_calls import NodeStream, decode
 from swarmd.system.commands import CommandError
+from swarmd.system.flushing import flush_file_system
 from workers.agent.data import directories, transfer
 from workers.agent.data.directories import Directory
 from workers.agent.data.reporter import DataReporter
@@ -186,6 +187,7 @@ def _adopt(directory: Directory) -> None:
         raise FailedPreconditionError(
             f"{directory.path} has no data: restore it there first, or use --empty"
         )
+    flush_file_system(directory.path)  # The user has just restored the files.
     directory.stamps.forget()
     directory.unmark(directory.stale)
 

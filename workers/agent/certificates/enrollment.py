@@ -53,7 +53,7 @@ from swarmd.security.rejoin import (
     make_rejoin_request,
 )
 from swarmd.security.tls import manager_context
-from swarmd.state.state_dir import StateDir
+from swarmd.state.state_dir import StateDir, remove_file
 from swarmd.system.etcd_program import etcd_unavailable_reason, find_etcd
 
 log = get_logger(__name__)
@@ -301,7 +301,7 @@ def _check_same_cluster(certificates: NodeCertificates, previous: NodeCertificat
 async def _save(certificates: NodeCertificates, state_dir: StateDir) -> None:
     try:
         await asyncio.to_thread(certificates.save, state_dir)
-        state_dir.stays_worker.unlink(missing_ok=True)
+        await asyncio.to_thread(remove_file, state_dir.stays_worker)
     except OSError as error:
         directory = state_dir.node_certificate.parent
         raise UnavailableError(f"cannot write to {directory}: {error.strerror}") from error

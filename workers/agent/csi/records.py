@@ -4,15 +4,12 @@ Each record is a serialized assignment. It refers to secrets but does not contai
 """
 
 from pathlib import Path
-from typing import Final
 
 from google.protobuf.message import DecodeError
 
 from swarmd import api
 from swarmd.logs import fields, get_logger
-from swarmd.state.state_dir import replace_file
-
-_PRIVATE_MODE: Final = 0o700
+from swarmd.state.state_dir import make_directory, remove_file, replace_file
 
 log = get_logger(__name__)
 
@@ -30,9 +27,9 @@ def load(directory: Path) -> list[api.VolumeAssignment]:
 
 def save(directory: Path, volume: api.VolumeAssignment) -> None:
     """Write a record durably, or raise OSError."""
-    directory.mkdir(_PRIVATE_MODE, parents=True, exist_ok=True)
+    make_directory(directory)
     replace_file(directory / volume.id, volume.SerializeToString())
 
 
 def delete(directory: Path, volume_id: str) -> None:
-    (directory / volume_id).unlink(missing_ok=True)
+    remove_file(directory / volume_id)

@@ -16,9 +16,17 @@ from typing import Final, NamedTuple
 from swarmd.api.protos.data_pb2 import DataCopy, DataStamp
 from swarmd.api.runtime import data_stamps, replica_data
 from swarmd.state.artifact_dirs import ArtifactDirs, make_traversable
-from swarmd.state.state_dir import PRIVATE_DIR, PRIVATE_FILE, fsync_path, replace_file
+from swarmd.state.state_dir import (
+    PRIVATE_DIR,
+    PRIVATE_FILE,
+    fsync_path,
+    make_directory,
+    remove_file,
+    replace_file,
+)
+from swarmd.system.flushing import flush
 from swarmd.system.trees import remove_tree
-from workers.agent.data.stamp_files import StampFiles, delete
+from workers.agent.data.stamp_files import StampFiles
 
 _LOST_AND_FOUND: Final = "lost+found"
 _MAX_HOSTNAME_BYTES: Final = 255
@@ -82,10 +90,17 @@ class Directory:
         """Give an intact directory its first stamp, and record its files and its last use."""
         with self.stamps.lock:
             if self.path.is_dir() and not self.obstacle():
-                stamp = self.stamps.found() or DataStamp(id=uuid.uuid4().hex, generation=1)
-                stamp.used_at = max(stamp.used_at, used_at)
-                stamp.filled |= self._has_entries()
+                found = self.stamps.found()
+                stamp = found or DataStamp(id=uuid.uuid4().hex, generation=1)
+                is_filled = stamp.filled or self._has_entries()
+                if not found or is_filled != stamp.filled:
+                    self._flush()
+                stamp.used_at, stamp.filled = max(stamp.used_at, used_at), is_filled
                 self.stamps.write(stamp)
+
+    def _flush(self) -> None:
+        """Sync the directory before its stamps change, because it may be on another disk."""
+        flush(self.path, self.path.resolve().parent)
 
     def describe(self) -> DataCopy | None:
         """Return the entry for the node's report, if there is or was any data."""
@@ -112,6 +127,7 @@ class Directory:
                 self.mark(self.stale)
                 with contextlib.suppress(OSError):
                     self.stale.write_bytes(host.encode())
+                    flush(self.stale)
 
     def rename(self, target: "Directory") -> None:
         """Give the directory an unused name. A crash leaves the other name marked as missing."""
@@ -138,9 +154,9 @@ class Directory:
         separate = None if self._mount.is_relative_to(mount) else mount
         with contextlib.suppress(OSError):  # A task must start even if the state's disk is full.
             if separate != self._recorded_mount():
-                self._mount.unlink(missing_ok=True)
+                remove_file(self._mount)
                 if separate:
-                    self._mount.parent.mkdir(PRIVATE_DIR, exist_ok=True)
+                    make_directory(self._mount.parent)
                     replace_file(self._mount, os.fsencode(separate))
 
     def _recorded_mount(self) -> Path | None:
@@ -158,6 +174,7 @@ class Directory:
         self.path.resolve().mkdir(PRIVATE_DIR, exist_ok=True)
         os.chown(self.path, os.getuid(), os.getgid())
         self.path.chmod(PRIVATE_DIR)
+        self._flush()
         self.record_mount()
         self.stamps.remove()
         self.unmark(self.stale)
@@ -168,13 +185,14 @@ class Directory:
             fsync_path(marker.parent)
 
     def unmark(self, marker: Path) -> None:
-        delete(marker)
+        remove_file(marker)
 
     def remove(self) -> None:
         with contextlib.suppress(OSError):  # Deleting must also work on a full disk.
             self.mark(self.partial)
         if not remove_tree(self.path.resolve(), of_task=True) and self._has_entries():
             raise OSError(errno.ENOTEMPTY, "some files are left; check for mounts, and try again")
+        self._flush()
         self._forget()
 
     def _forget(self) -> None:

@@ -13,7 +13,11 @@ from weakref import WeakValueDictionary
 
 from swarmd.api.protos.data_pb2 import DataStamp
 from swarmd.api.runtime import data_stamps
-from swarmd.state.state_dir import PRIVATE_DIR, fsync_path, replace_file
+from swarmd.state.state_dir import (
+    make_directory,
+    remove_file,
+    replace_file,
+)
 
 _FILE_BYTES: Final = 160  # less than a sector, and constant, so that it can be overwritten
 _LOCKS: Final[WeakValueDictionary[Path, "threading.RLock"]] = WeakValueDictionary()
@@ -45,25 +49,18 @@ class StampFiles:
             if stamp != self.found():
                 _write(self._beside, stamp)
             if stamp != self.remembered():
-                self._remembered.parent.mkdir(PRIVATE_DIR, parents=True, exist_ok=True)
+                make_directory(self._remembered.parent)
                 _write(self._remembered, stamp)
 
     def forget(self) -> None:
         """Accept whichever directory is there."""
         with self.lock:
-            delete(self._remembered)
+            remove_file(self._remembered)
 
     def remove(self) -> None:
         with self.lock:
             self.forget()
-            delete(self._beside)
-
-
-def delete(path: Path) -> None:
-    """Delete a file durably, if it exists."""
-    if path.exists():
-        path.unlink()
-        fsync_path(path.parent)
+            remove_file(self._beside)
 
 
 def _read(path: Path) -> DataStamp | None:

@@ -11,10 +11,10 @@ from swarmd import api
 from swarmd.api.protos.discovery_pb2 import FollowResponse
 from swarmd.clock import Clock
 from swarmd.concurrency import Watched
+from swarmd.state import mirror
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.dynamic_ports import DynamicPorts, PortMappings
 from swarmd.state.mirror_writer import MirroredFile
-from swarmd.state.state_dir import replace_file, swap_file
 from workers.agent.networks.ingress import conntrack, listeners, liveness, routes
 from workers.agent.networks.ingress.ipv6_proxy import IPv6Proxy
 from workers.agent.networks.ingress.plan import Attachment, Backend, Conflicts, Peer, Plan, PortKey
@@ -33,12 +33,13 @@ from workers.names import embedded
 class CacheFile:
     """A file in the state directory that keeps working while the disk fails."""
 
-    def __init__(self, path: Path, *, is_durable: bool) -> None:
+    def __init__(self, path: Path, *, waits: bool) -> None:
         self.path = path
-        self._file = MirroredFile(path, replace_file if is_durable else swap_file)
+        self._file = MirroredFile(path, waits=waits)
 
     def exists(self) -> bool:
-        return os.path.exists(self.path)  # noqa: PTH110 - never raises
+        # The mirror comes first, because it is deleted once the file exists.
+        return mirror.read_mirror(self.path) is not None or os.path.exists(self.path)  # noqa: PTH110
 
     def load(self) -> bytes:
         """Return the content. Raises OSError."""
@@ -59,8 +60,9 @@ class NetworkHost:
 
     # Components that own a part of the host
 
-    def file(self, path: Path, *, is_durable: bool = False) -> CacheFile:
-        return CacheFile(path, is_durable=is_durable)
+    def file(self, path: Path, *, waits: bool = True) -> CacheFile:
+        """Return a file. Names and routes must not wait for its sync."""
+        return CacheFile(path, waits=waits)
 
     def table(self, name: str, family: str = "ip") -> ManagedTable:
         return ManagedTable(name, family)

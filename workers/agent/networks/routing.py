@@ -35,7 +35,7 @@ class Routing:
     ) -> None:
         self.records = discovery.records
         self._host = host
-        self._file = host.file(state_dir.discovery)
+        self._file = host.file(state_dir.discovery, waits=False)
         self._ports_path = state_dir.volatile.dynamic_ports
         self._readiness = ReadinessTracker(host, clock)
         self._tasks: Callable[[], Iterable[LocalTask]] = tuple
@@ -99,7 +99,7 @@ class Routing:
         self.view.set(replace(view, unready=unready, dynamic_ports=ports))
 
     async def _publish(self) -> None:
-        """Save each view. A slow disk delays only the readers of the file."""
+        """Save each view. Its readers do not wait for the disk."""
         async for _ in self.view:
             view, saved = self.view.value, self.snapshot.value
             snapshot = _encode(view, saved.local.generation)

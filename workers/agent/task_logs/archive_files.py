@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.logs import fields, get_logger
-from swarmd.state.state_dir import PRIVATE_DIR, swap_file
+from swarmd.state.state_dir import PRIVATE_DIR, replace_file
 from swarmd.system.trees import remove_tree
 from workers.agent.executors.supervisor import line_times, log_files
 from workers.agent.task_logs.retention import Entry, Index, Policy
@@ -65,7 +65,7 @@ def _load_policy(path: Path) -> Policy:
 
 
 def save_policy(root: Path, service_id: str, policy: Policy) -> None:
-    swap_file(root / VERSION / service_id / _LIMITS, json.dumps(asdict(policy)).encode())
+    replace_file(root / VERSION / service_id / _LIMITS, json.dumps(asdict(policy)).encode())
 
 
 def entry_path(root: Path, entry: Entry) -> Path:

@@ -13,7 +13,7 @@ from swarmd import api
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
-from swarmd.state.state_dir import replace_file
+from swarmd.state.state_dir import make_directory, remove_file, replace_file
 from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)
@@ -62,7 +62,7 @@ class ConfigCache:
     def _write(self, configs: dict[str, api.Config]) -> None:
         for path in self._directory.glob("*"):
             if path.name not in configs:
-                path.unlink()
+                remove_file(path)
         for config_id in configs.keys() - self.load().keys():
-            self._directory.mkdir(mode=0o700, exist_ok=True)
+            make_directory(self._directory)
             replace_file(self._directory / config_id, configs[config_id].SerializeToString())

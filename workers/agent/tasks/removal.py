@@ -12,7 +12,7 @@ from swarmd.api import conditions
 from swarmd.api.replicas import traits
 from swarmd.api.settings import options
 from swarmd.logs import fields, get_logger
-from swarmd.state.state_dir import replace_file
+from swarmd.state.state_dir import remove_file, replace_file
 from workers.agent.tasks.task_manager import TaskManager
 from workers.agent.tasks.task_set import TaskSet
 
@@ -42,7 +42,7 @@ class Removal:
             if is_removed:
                 replace_file(self._marker, b"")
             else:
-                self._marker.unlink(missing_ok=True)
+                remove_file(self._marker)
             self._is_marked = is_removed
         except OSError as error:
             log.warning("failed to record this node's membership", extra=fields(reason=error))

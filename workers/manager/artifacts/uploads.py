@@ -18,7 +18,7 @@ from swarmd.clock import Clock
 from swarmd.concurrency import time_limit
 from swarmd.errors import AlreadyExistsError, InvalidArgumentError, NotFoundError, UnavailableError
 from swarmd.logs import fields, get_logger
-from swarmd.state.state_dir import PRIVATE_DIR
+from swarmd.state.state_dir import make_directory
 from swarmd.store import Store
 from workers.manager.artifacts.retention import find_uploads
 from workers.manager.artifacts.space import MIN_AGE_SECONDS, UploadSpace
@@ -99,7 +99,7 @@ class Uploads:
         path = self.path(first.digest)
         limits.check_size(first.size)
         try:
-            await asyncio.to_thread(self.directory.mkdir, PRIVATE_DIR, parents=True, exist_ok=True)
+            await asyncio.to_thread(make_directory, self.directory)
         except OSError as error:
             raise limits.disk_error(error, self.directory) from error
 

@@ -27,7 +27,7 @@ from swarmd.rpc.forward import translate_leader_errors
 from swarmd.security import data_key
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state.quorum_file import EXISTING, QuorumFile, discard
-from swarmd.state.state_dir import PRIVATE_DIR, StateDir
+from swarmd.state.state_dir import StateDir, make_directory
 from swarmd.system.etcd_program import find_etcd
 from workers.manager.addresses import AdvertiseAddress
 
@@ -151,6 +151,6 @@ def _save_membership(state_dir: StateDir, response: JoinQuorumResponse) -> Quoru
     own_id = NodeCertificates.load(state_dir).identity.node_id
     quorum = QuorumFile(node_id=own_id, members=dict(response.members), start=EXISTING)
     discard(state_dir.etcd)  # left over from an earlier membership
-    state_dir.etcd.mkdir(mode=PRIVATE_DIR)
+    make_directory(state_dir.etcd)
     quorum.save(state_dir.quorum)
     return quorum

@@ -20,7 +20,7 @@ from swarmd.ipc.messages import Quorum, Up
 from swarmd.logs import fields, get_logger
 from swarmd.security import data_key
 from swarmd.state.quorum_file import MOVING, QuorumFile, change, discard
-from swarmd.state.state_dir import PRIVATE_DIR, StateDir
+from swarmd.state.state_dir import StateDir, make_directory
 from swarmd.store import Store
 from swarmd.store.etcd import EtcdClient
 from swarmd.store.etcd.transfer import copy_into
@@ -65,7 +65,7 @@ class StoreMigration:
     def _prepare(self, quorum: QuorumFile) -> None:
         check_disk_space(self._state_dir.root, self._state_dir.store.stat().st_size)
         discard(self._state_dir.etcd)  # left over from an earlier attempt
-        self._state_dir.etcd.mkdir(mode=PRIVATE_DIR)
+        make_directory(self._state_dir.etcd)
         quorum.save(self._state_dir.quorum)
 
     async def _copy(self) -> None:

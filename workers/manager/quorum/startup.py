@@ -23,6 +23,7 @@ from swarmd.state.state_dir import StateDir
 from swarmd.store.etcd import EtcdBackend, EtcdClient, EtcdLease
 from swarmd.store.sqlite_file import append_suffix
 from swarmd.system.etcd_program import require_etcd
+from swarmd.system.flushing import flush
 from workers.manager.quorum.addresses import AddressBook
 from workers.manager.quorum.disk import check_disk_space
 from workers.manager.quorum.joining import (
@@ -184,6 +185,7 @@ def _archive_sqlite(store: Path) -> None:
         path = append_suffix(store, suffix)
         if path.exists():
             path.rename(append_suffix(store.with_suffix(".moved"), suffix))
+            flush(path.parent)
 
 
 def _sqlite_unsupported_error(state_dir: StateDir) -> CannotBootError:

@@ -73,7 +73,7 @@ class SimulatedNetworkHost(NetworkHost):
         self._can_reach = can_reach
         self._files: dict[Path, MemoryFile] = {}
 
-    def file(self, path: Path, *, is_durable: bool = False) -> MemoryFile:
+    def file(self, path: Path, *, waits: bool = True) -> MemoryFile:
         return self._files.setdefault(path, MemoryFile(path, self._notify))
 
     def table(self, name: str, family: str = "ip") -> SimulatedTable:

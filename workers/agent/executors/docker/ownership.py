@@ -10,7 +10,7 @@ from swarmd import ids
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.state import mirror
 from swarmd.state.mirror_writer import MirroredFile
-from swarmd.state.state_dir import PRIVATE_DIR, StateDir, remove_file
+from swarmd.state.state_dir import StateDir, make_directory, remove_file
 from workers.agent.problems import Problems
 
 _OWNER: Final = re.compile(f"[0-9a-z]{{{ids.LENGTH}}}")
@@ -68,7 +68,7 @@ def _read(path: Path) -> str:
 def _store(path: Path, text: str) -> None:
     file, data = MirroredFile(path), text.encode(errors="surrogateescape")
     with contextlib.suppress(OSError):
-        path.parent.mkdir(mode=PRIVATE_DIR, parents=True, exist_ok=True)
+        make_directory(path.parent)
         if file.load() == data:
             return
     file.write(data)

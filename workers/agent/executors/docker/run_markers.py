@@ -6,7 +6,7 @@ A marker holds the container's start time, so it stops applying once the contain
 import enum
 from pathlib import Path
 
-from swarmd.state.state_dir import replace_file
+from swarmd.state.state_dir import make_directory, replace_file
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors.docker.state import ContainerState
 
@@ -21,7 +21,7 @@ class RunMarker(enum.Enum):
 
     def write(self, directory: Path, state: ContainerState) -> None:
         """Write a marker that survives a reboot."""
-        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_directory(directory)
         replace_file(directory / self.value, run_id(state))
 
     def applies(self, dirs: TaskDirs, task_id: str, state: ContainerState) -> bool:

@@ -186,8 +186,7 @@ async def _stop_all(state_dir: StateDir) -> None:
         with contextlib.suppress(ShuttingDownError):
             async with find(state_dir) as holders:
                 copies = running_copies(holders)
-                for copy in copies:
-                    mark_shutdown(state_dir.tasks / copy.status.task_id)
+                mark_shutdown(*(state_dir.tasks / copy.status.task_id for copy in copies))
                 return await stop(copies, tasks, remove=True)
         await asyncio.sleep(_RETRY_SECONDS)
 

@@ -6,6 +6,8 @@ field name at the start of its message (`tasks.lacks_prerequisite`).
 
 import contextlib
 import errno
+import functools
+import glob
 import os
 import struct
 from collections.abc import Mapping
@@ -18,6 +20,7 @@ from swarmd.api.runtime import capabilities, env_files
 from swarmd.api.runtime.capabilities import Capabilities
 from swarmd.api.settings.options import ServiceOptions
 from swarmd.errors import InvalidArgumentError
+from swarmd.system.flushing import flush_user_files
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import accessing
 from workers.agent.executors.supervisor import account, system_locale
@@ -107,7 +110,16 @@ def working_directory(configured: str, pid: int) -> str:
 
 def _load_env_files(pattern: str) -> dict[str, str]:
     with accessing(pattern.removeprefix("-")):
+        for path in map(Path, glob.glob(pattern.removeprefix("-"))):  # noqa: PTH207 - it is absolute
+            with contextlib.suppress(OSError):
+                _flush_version(path, path.stat().st_ctime_ns)
         return env_files.load([pattern])
+
+
+@functools.lru_cache(maxsize=1024)
+def _flush_version(path: Path, _changed_at: int) -> None:
+    """Sync a file once after each change, in the background. A start after a boot reads it too."""
+    flush_user_files([path], seconds=0)
 
 
 def _runtime_directories(options: ServiceOptions, host: HostInfo) -> list[str]:

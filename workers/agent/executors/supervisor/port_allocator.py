@@ -62,6 +62,8 @@ class PortAllocator:
                     self._allocated[task_id] = port
                     with contextlib.suppress(OSError):  # Only the next agent needs the file.
                         self._dirs.write(task_id, _PORT_FILE, str(port).encode())
+                        # After a boot without a manager, other nodes still use this port.
+                        self._dirs.keep(task_id, _PORT_FILE)
                     return port
         raise TemporaryError(
             f"ports: no free port in the range {self._ports[0]}-{self._ports[-1]} on this node"

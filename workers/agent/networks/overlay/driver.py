@@ -78,7 +78,7 @@ class OverlayDriver:
         self._has_proxy = False
         self._filtered: frozenset[str] = frozenset()  # the networks whose rules are installed
         self._reconciling = asyncio.Lock()
-        self._saved = SavedNode(node_id, host.file(path, is_durable=True))
+        self._saved = SavedNode(node_id, host.file(path, waits=False))
         self._docker_firewall = host.docker_firewall(clock)
         self._keeper = host.connection_keeper
         self._view = view
