@@ -25,6 +25,8 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="python -m tests.sequences", description=__doc__)
     add = parser.add_argument
     add("--enumerate", nargs="?", const=".", metavar="REGEX", help="each operation with each fault")
+    add("--power", nargs="?", const=".", metavar="REGEX", help="each operation with a power cut")
+    add("--disk", choices=plans.DISKS, help="for --power and --replay; default: all, or the first")
     add("--seeds", type=int, default=0, metavar="N", help="the number of random sequences")
     add("--first-seed", type=int, default=1, metavar="N", help="default: %(default)s")
     add("--steps", type=int, default=25, metavar="N", help="per seed; default: %(default)s")
@@ -41,12 +43,15 @@ def main() -> int:
     parser = _parser()
     args = parser.parse_args()
     seeds = range(args.first_seed, args.first_seed + args.seeds)
-    selected = [plans.replay(text, rootless=args.rootless) for text in args.replay]
+    disks = [args.disk] if args.disk else plans.DISKS
+    selected = [plans.replay(text, disks[0], rootless=args.rootless) for text in args.replay]
     selected += [plans.seeded(seed, args.steps, rootless=args.rootless) for seed in seeds]
     if args.enumerate:
         selected += plans.enumeration(args.enumerate, rootless=args.rootless)
+    for disk in disks if args.power else ():
+        selected += plans.power_cuts(disk, args.power, rootless=args.rootless)
     if not selected:
-        parser.error("select steps with --enumerate, --seeds or --replay")
+        parser.error("select steps with --enumerate, --power, --seeds or --replay")
     if reason := unmet_requirement():
         parser.error(reason)
     namespaces.create(namespaces.MOUNT)

@@ -1,4 +1,4 @@
-"""The programs under test: the stack `shop` and the single program `bot`.
+"""The programs under test: the stack `shop`, the single program `bot`, and a supervisord.conf.
 
 The name of a release selects its behavior, as in `v3` or `crashing-v4`.
 """
@@ -8,11 +8,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from tests.sequences.host import Host
 from tests.sequences.model import REPLICAS
 
 PROGRAM: Final = r"^\S*sh \S*program\.sh$"
 CHILD: Final = r"^sleep 99999$"
-STOPPING_CHILD: Final = r"^sleep 0\.4$"
+STOPPING_CHILD: Final = r"^sleep (0\.4|3)$"
 OUTAGE_FILE: Final = "outage"
 MIGRATION_LOG: Final = "migrations"
 # Each phase lasts long enough to be seen in /proc.
@@ -21,9 +22,22 @@ cd "$(dirname "$0")"
 test -e {OUTAGE_FILE} && exit 4
 case $RELEASE in crashing-*) sleep 0.3; exit 3;; esac
 if [ $NAME = migrate ]; then sleep 1; echo $RELEASE >>{MIGRATION_LOG}; exit; fi
-trap 'sleep 0.4; exit 0' TERM
+trap 'sleep ${{STOP_SECONDS-0.4}}; exit 0' TERM
 sleep 99999 &
 wait
+"""
+SITE_FILE: Final = "site/supervisord.conf"
+_SITE: Final = """
+[unix_http_server]
+file=/run/user/site.sock
+[supervisord]
+pidfile=/run/user/site.pid
+[rpcinterface:supervisor]
+supervisor.rpcinterface_factory=supervisor.rpcinterface:make_main_rpcinterface
+[supervisorctl]
+serverurl=unix:///run/user/site.sock
+[include]
+files=conf.d/*.conf
 """
 
 
@@ -35,6 +49,21 @@ def install(directory: Path) -> None:
 def completed_migrations(directory: Path) -> list[str]:
     log = directory / MIGRATION_LOG
     return log.read_text().split() if log.exists() else []
+
+
+def edit_site(host: Host, edit: str, name: str, release: str) -> None:
+    """Change the file of a program in the supervisord.conf, as a user would."""
+    file = f"site/conf.d/{name}.conf"
+    if not host.path(SITE_FILE).exists():
+        host.write(SITE_FILE, _SITE)
+    if edit == "delete":
+        host.path(file).unlink()
+    elif edit == "empty":
+        host.write(file, "")
+    else:
+        variables = f"NAME={name},SLOT=1,RELEASE={release},STOP_SECONDS=3"
+        command = f"sh {host.directory}/program.sh"
+        host.write(file, f"[program:{name}]\ncommand={command}\nenvironment={variables}\n")
 
 
 def write_stack(path: Path, releases: Mapping[str, str]) -> None:

@@ -148,6 +148,27 @@ def roll_back(world: World, args: Arguments) -> World | None:
     return replace(_release(world, {name: service.previous}), previous=None)
 
 
+def in_site(effect: Effect) -> Effect:
+    """Require the supervisord.conf, whose first program is `queue`."""
+    return lambda world, args: effect(world, args) if "queue" in world.services else None
+
+
+def edit(world: World, args: Arguments) -> World | None:
+    if not world.running(args.target):
+        return None
+    return world.with_services(args.target, release=args.release)
+
+
+def reload(world: World, args: Arguments) -> World | None:
+    if not (edited := edit(world, args)):
+        return None
+    return edited.with_services("site", is_stopped=False)
+
+
+def stop_all(world: World, args: Arguments) -> World:
+    return replace(world, dead=world.dead.union(world.running("site")))
+
+
 def set_node(node: Node) -> Effect:
     return lambda world, _: world.with_node(node)
 

@@ -9,7 +9,7 @@ from typing import Final
 from tests.sequences import application
 from tests.sequences.alerts import OUTAGE
 from tests.sequences.model import Node, World
-from tests.sequences.moments import Progress
+from tests.sequences.moments import AGENT, Progress
 from tests.sequences.processes import Process
 from tests.sequences.server import ViolationError
 
@@ -75,11 +75,11 @@ def _kill_supervisord(progress: Progress, node: Node) -> None:
 def _cut_power(progress: Progress, node: Node) -> None:
     if node is not Node.STOPPED or progress.settled():
         progress.expected_alerts.add(OUTAGE)
-    _boot_again(progress)
+    progress.server.host.cut_power()
+    _boot(progress)
 
 
-def _boot_again(progress: Progress) -> None:
-    progress.server.host.power_off()
+def _boot(progress: Progress) -> None:
     progress.server.host.boot()
     progress.server.succeed("swarmd start")
 
@@ -88,7 +88,8 @@ def _reboot(progress: Progress, node: Node) -> None:
     progress.server.succeed("swarmd stop --tasks")
     if progress.server.programs:
         raise ViolationError("a program outlives `swarmd stop --tasks`")
-    _boot_again(progress)
+    progress.server.host.power_off()
+    _boot(progress)
 
 
 def _crash(progress: Progress, node: Node) -> None:
@@ -140,7 +141,7 @@ def _program_fault(target: str) -> Fault:
 FAULTS: Final = {
     "client": _client_fault(signal.SIGKILL),
     "hangup": _client_fault(signal.SIGHUP),
-    "agent": Fault(lambda progress, _: _end_part(progress, r" workers\.agent$"), Harm.NONE),
+    "agent": Fault(lambda progress, _: _end_part(progress, AGENT), Harm.NONE),
     "manager": Fault(lambda progress, _: _end_part(progress, r" workers\.manager$"), Harm.NONE),
     "parent": Fault(_kill_parent, Harm.NONE, _started),
     "upgrade": Fault(

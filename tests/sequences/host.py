@@ -1,5 +1,10 @@
-"""A host that can lose power: each boot has new namespaces, an empty /run and a new boot ID."""
+"""A host that can lose power: each boot has new namespaces, an empty /run and a new boot ID.
 
+It has two disks, so that the node's syncs do not also save the user's files. They are mounted only
+inside the host, because the namespaces of other hosts would keep a copy of an outer mount.
+"""
+
+import functools
 import os
 import shlex
 import shutil
@@ -10,17 +15,21 @@ from typing import Final
 
 import psutil
 
-from tests.support import cgroups
+from tests.support import cgroups, power
+from tests.support.cluster import wait
 from tests.support.unix_users import NAMES, as_user
 
 _NAMESPACES: Final = ("--net", "--mount", "--pid", "--cgroup")
+_DISKS: Final = ("lib", "site")
 # PID 1 exits when its input closes, so nothing outlives the test.
 _INIT: Final = """
 ip link set lo up
 mount -t tmpfs -o mode=755 run /run
 install -d -m 700 -o "$0" /run/user
 mount -t tmpfs shm /dev/shm
+for disk in lib site; do mount -o loop $disk.img $disk; chown "$0" $disk; done
 mount --bind lib /var/lib
+mount --bind lib .local
 mount --bind boot_id /proc/sys/kernel/random/boot_id
 umount --lazy /sys/fs/cgroup
 mount -t cgroup2 cgroup /sys/fs/cgroup
@@ -30,10 +39,11 @@ exit
 """
 
 
+@functools.cache
 def unmet_requirement() -> str:
     """Return why this process cannot boot a host, if it cannot."""
-    if os.geteuid():
-        return "requires root"
+    if reason := power.unmet_requirement():
+        return reason
     if not (cgroup := cgroups.create(f"sequence-{os.getpid()}")):
         return "requires cgroup v2"
     cgroups.remove(cgroup)
@@ -65,9 +75,12 @@ class Command:
 
 
 class Host:
-    """Its directory is the home and working directory, and has /var/lib in `lib`."""
+    """Its directory is the home and working directory. Only `lib` and `site` lose writes.
 
-    def __init__(self, directory: Path, installation: Path, *, rootless: bool) -> None:
+    `lib` is also /var/lib and ~/.local.
+    """
+
+    def __init__(self, directory: Path, installation: Path, disk: str, *, rootless: bool) -> None:
         self.directory = directory
         self.commands: list[Command] = []
         self.cpu_seconds = 0.0
@@ -78,14 +91,27 @@ class Host:
             "HOME": str(directory),
             "XDG_RUNTIME_DIR": "/run/user",
         }
-        (directory / "lib").mkdir()
-        (directory / "output").mkdir()
+        self._disks = {name: power.Disk(directory / f"{name}.img", disk) for name in _DISKS}
+        for name in (*_DISKS, ".local", "output"):
+            (directory / name).mkdir()
+        for each in self._disks.values():
+            each.format()
         shutil.chown(directory, self._user)
 
     @property
     def root(self) -> Path:
         """The root directory, with the mounts of this boot."""
         return Path(f"/proc/{self._init}/root")
+
+    def path(self, name: str | Path) -> Path:
+        """Return a path as the host's processes see it."""
+        return self.root / (self.directory / name).relative_to("/")
+
+    def write(self, name: str, text: str) -> None:
+        """Save a file as the node's user, without a sync."""
+        (path := self.path(name)).parent.mkdir(exist_ok=True)
+        path.write_text(text)
+        shutil.chown(path, self._user)
 
     def boot(self) -> None:
         boot_id = uuid.uuid4()
@@ -96,11 +122,22 @@ class Host:
         assert self._power.stdout.readline(), "the host did not boot"
         self._init = psutil.Process(self._power.pid).children()[0].pid
 
+    def cut_power(self) -> None:
+        """Like `power_off`, but lose the unsynced writes. No process sees the disks fail."""
+        (self._cgroup / "cgroup.freeze").write_text("1")
+        wait(lambda: "frozen 1" in (self._cgroup / "cgroup.events").read_text(), "a halt", 60)
+        for name, disk in self._disks.items():
+            disk.cut(self.path(name))
+        assert cgroups.kill([self._cgroup]), "requires cgroup.kill"
+        self.power_off()
+
     def power_off(self) -> None:
-        """Kill every process at once. Unlike a real power cut, this keeps the page cache."""
+        """Kill every process at once, and unmount the disks."""
         self._power.communicate()
         while self._children:
             self._children.pop().wait()
+        for disk in self._disks.values():
+            disk.wait_until_released()
         self.cpu_seconds += cgroups.cpu_seconds(self._cgroup)
         cgroups.remove(self._cgroup)
 

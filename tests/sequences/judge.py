@@ -1,6 +1,7 @@
 """Compare a server with the model after a step."""
 
 import re
+import subprocess
 import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
@@ -10,13 +11,16 @@ from tests.sequences import application
 from tests.sequences.faults import Harm
 from tests.sequences.host import Command
 from tests.sequences.model import Node, Replica, World, describe
+from tests.sequences.moments import DONE
 from tests.sequences.processes import Process
 from tests.sequences.server import Server, ViolationError
 from tests.sequences.steps import Call, Step
 
 _MAX_PAUSE_SECONDS: Final = 8
 # The table takes a quarter of the CPU time of --json.
-_ROW: Final = re.compile(r"(?m)^(?:shop_)?([a-z]+)  +([a-z ]+?)  +(?:-|(\d+)/\d+) ")
+_ROW: Final = re.compile(
+    r"(?m)^(?:shop_|site_)?(?!endpoint)([a-z]+)  +([a-z ]+?)  +(?:-|(\d+)/\d+) "
+)
 
 
 class _UnsettledError(ViolationError):
@@ -85,7 +89,7 @@ class Judge:
         completed = application.completed_migrations(self._server.host.directory)
         new, self._migrations = completed[len(self._migrations) :], completed
         allowed = sum(bool(call.operation.deploys) for call in step.calls)
-        if allowed and step.harm in (Harm.HOST, Harm.PROGRAM):
+        if allowed and step.harm in (Harm.HOST, Harm.PROGRAM) and step.moment != DONE:
             allowed += 1
         if len(new) > allowed:
             raise ViolationError(f"a migration ran again\n{' '.join(completed)}")
@@ -95,10 +99,12 @@ class Judge:
         for program in self._server.programs:
             if program.replica.name == "db":
                 directory = program.environment["DATA_DIRECTORY"]
-                file = self._server.host.root / directory.lstrip("/") / "rows"
+                file = self._server.host.path(directory) / "rows"
                 if self._has_data and not file.exists():
                     raise ViolationError(f"the data is lost\n{directory}")
-                file.touch()
+                if not self._has_data:
+                    file.touch()
+                    subprocess.run(["sync", file, file.parent], check=True)  # as a database would
                 self._has_data = True
 
     def _matching(self, worlds: Sequence[World]) -> list[World]:

@@ -6,6 +6,8 @@ from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple, Self
 
 STACK: Final = ("db", "migrate", "web", "worker")
+SITE: Final = ("queue", "mailer")
+"""The programs of the supervisord.conf."""
 REPLICAS: Final = {"bot": 1, "db": 1, "migrate": 0, "web": 2, "worker": 2}
 
 
@@ -20,7 +22,8 @@ class Replica(NamedTuple):
 
 def names_of(target: str) -> tuple[str, ...]:
     """Return the services of a target such as `shop`, `shop_web`, `web` or `web.2`."""
-    return STACK if target == "shop" else (target.removeprefix("shop_").partition(".")[0],)
+    stacks = {"shop": STACK, "site": SITE}
+    return stacks.get(target, (target.removeprefix("shop_").partition(".")[0],))
 
 
 def slot_of(target: str) -> int | None:
@@ -56,7 +59,7 @@ class World:
     services: Mapping[str, Service] = field(default_factory=dict)
     node: Node = Node.BACKGROUND
     dead: frozenset[Replica] = frozenset()
-    """The replicas that have ended while the node is stopped."""
+    """The replicas that have ended while the node is stopped, or that only a boot starts again."""
     previous: Mapping[str, str] | None = None
     """The releases that a rollback of the stack restores, if they are known."""
     is_canary_last: bool = True

@@ -8,6 +8,8 @@ from tests.sequences import application
 from tests.sequences.processes import Process
 from tests.sequences.server import Server
 
+AGENT: Final = r" workers\.agent$"
+
 
 class Progress:
     """The changes since a step began."""
@@ -15,6 +17,7 @@ class Progress:
     def __init__(self, server: Server, line: str = "", target: str = "") -> None:
         self.server = server
         self.before = server.programs
+        self.agents = server.find(AGENT)
         self.expected_alerts: set[str] = set()
         """The events or programs of which the step's fault must cause an alert."""
         self._line = line
@@ -49,6 +52,8 @@ class Progress:
 
 EARLY: Final = "connected"
 """The only moment at which the manager may not have stored the operation yet."""
+DONE: Final = "done"
+"""Just after the command has ended."""
 MOMENTS: Final[dict[str, Callable[[Progress], object]]] = {
     EARLY: lambda progress: any(client.has_socket() for client in progress.clients()),
     "stopping": lambda progress: progress.server.find(application.STOPPING_CHILD),
@@ -57,4 +62,8 @@ MOMENTS: Final[dict[str, Callable[[Progress], object]]] = {
     "migrating": lambda progress: any(new.replica.name == "migrate" for new in progress.started()),
     "failed": lambda progress: progress.started() - progress.server.programs,
     "replaced": Progress.has_replaced_service,
+    "launched": Progress.clients,
+    "agent-started": lambda progress: progress.server.find(AGENT) - progress.agents,
+    "agent-exited": lambda progress: progress.agents - progress.server.processes,
+    DONE: lambda progress: False,
 }

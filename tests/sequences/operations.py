@@ -18,6 +18,10 @@ class Operation:
     """How many of the targets the enumeration uses."""
     moments: Sequence[str] = ("started", "connected", "stopping", "replaced")
     """When a fault can interrupt it. The enumeration uses the first."""
+    power_moment: str = ""
+    """When only a power cut interrupts it, if it has no `moments`."""
+    edit: str = ""
+    """What the user first does to the target's file in conf.d: `write`, `empty` or `delete`."""
     deploys: Sequence[str] = ()
     """The services that get a new release in the Compose file, in addition to the target."""
     defect: str = ""
@@ -30,7 +34,7 @@ class Operation:
     nodes: Sequence[Node] = (Node.BACKGROUND, Node.FOREGROUND)
     """The states of the node in which it applies."""
     weight: int = 2
-    """Its relative frequency in random sequences."""
+    """Its relative frequency in random sequences. With 0, it meets only power cuts."""
 
 
 FOREGROUND: Final = "swarmd run"
@@ -39,6 +43,7 @@ _ROLLBACK: Final = "swarmd rollback {target}"
 _ROLLBACK_STACK: Final = "swarmd rollback shop"
 _UPDATE: Final = "swarmctl service update {service} --env-add RELEASE={release}"
 _RESUME: Final = "swarmctl service update --force {service}"
+_START: Final = effects.set_node(Node.BACKGROUND)
 _CODE: Final = ("web", "worker")
 _NAMES: Final = ("shop", "worker", "web", "db", "bot", "web.1", "web.2")
 _STARTING: Final = ("started", "connected")
@@ -51,8 +56,19 @@ def _broken_deploy(defect: str, *targets: str, **fields) -> Operation:
     return Operation(_DEPLOY, effects.broken_deploy, targets, defect=defect, **common | fields)
 
 
-def _node(line: str, effect: effects.Effect, *nodes: Node, weight: int = 1) -> Operation:
-    return Operation(line, effect, nodes=nodes, moments=(), weight=weight)
+def _node(
+    line: str, effect: effects.Effect, moment: str, *nodes: Node, weight: int = 1
+) -> Operation:
+    return Operation(line, effect, nodes=nodes, moments=(), power_moment=moment, weight=weight)
+
+
+def _site(line: str, effect: effects.Effect, target: str, moment: str, **fields) -> Operation:
+    return Operation(line, effect, [target], moments=(), power_moment=moment, weight=0, **fields)
+
+
+def _ctl(words: str, effect: effects.Effect, target: str, moment: str, **fields) -> Operation:
+    line = f"supervisorctl -c site/supervisord.conf {words}"
+    return _site(line, effects.in_site(effect), target, moment, **fields)
 
 
 # The enumeration prepares a case with the first rows and targets that make it apply.
@@ -116,7 +132,12 @@ OPERATIONS: Final = {
     ),
     "deploy-missing": _broken_deploy("missing", "worker", "web", moments=("stopping", "connected")),
     "deploy-invalid": Operation(
-        "swarmd deploy invalid.yml", effects.rejected_deploy, defect="invalid", moments=(), weight=1
+        "swarmd deploy invalid.yml",
+        effects.rejected_deploy,
+        defect="invalid",
+        moments=(),
+        power_moment="launched",
+        weight=1,
     ),
     "update": Operation(_UPDATE, effects.update, ["worker", "web", "db"], repair=_RESUME, weight=3),
     "update-crashing": Operation(
@@ -147,17 +168,33 @@ OPERATIONS: Final = {
     "rollback-canary": Operation(
         _ROLLBACK, effects.end_canary, ["shop", "worker"], repair=_ROLLBACK, weight=8
     ),
-    "node-start": _node(
-        "swarmd start", effects.set_node(Node.BACKGROUND), Node.STOPPED, Node.BACKGROUND
+    "node-start": _node("swarmd start", _START, "agent-started", Node.STOPPED, Node.BACKGROUND),
+    "node-run": _node(
+        FOREGROUND, effects.set_node(Node.FOREGROUND), "agent-started", Node.STOPPED, weight=4
     ),
-    "node-run": _node(FOREGROUND, effects.set_node(Node.FOREGROUND), Node.STOPPED, weight=4),
-    "node-restart": _node(
-        "swarmd restart", effects.set_node(Node.BACKGROUND), Node.STOPPED, Node.BACKGROUND
-    ),
+    "node-restart": _node("swarmd restart", _START, "agent-started", Node.STOPPED, Node.BACKGROUND),
     "node-stop": _node(
-        "swarmd stop", effects.set_node(Node.STOPPED), Node.BACKGROUND, Node.FOREGROUND
+        "swarmd stop",
+        effects.set_node(Node.STOPPED),
+        "agent-exited",
+        *(Node.BACKGROUND, Node.FOREGROUND),
     ),
-    "node-stop-tasks": _node("swarmd stop --tasks", effects.stop_tasks, *Node),
+    "node-stop-tasks": _node("swarmd stop --tasks", effects.stop_tasks, "stopping", *Node),
+    "site-deploy": _site(
+        "swarmd deploy --name site site/supervisord.conf",
+        effects.create,
+        *("queue", "started"),
+        edit="write",
+    ),
+    "ctl-add": _ctl("update", effects.create, "mailer", "started", edit="write"),
+    "ctl-edit": _ctl("update", effects.edit, "queue", "stopping", edit="write"),
+    "ctl-delete": _ctl("update", effects.remove, "mailer", "stopping", edit="delete"),
+    "ctl-empty": _ctl("update", effects.remove, "mailer", "stopping", edit="empty"),
+    "ctl-stop": _ctl("stop {target}", effects.stop, "queue", "stopping"),
+    "ctl-start": _ctl("start {target}", effects.start, "queue", "started"),
+    "ctl-restart": _ctl("restart {target}", effects.restart, "queue", "stopping", restarts=True),
+    "ctl-reload": _ctl("reload", effects.reload, "queue", "launched", edit="write"),
+    "ctl-stop-all": _ctl("stop all", effects.stop_all, "site", "stopping"),
 }
 
 PAIRS: Final = (

@@ -1,15 +1,18 @@
 """Choose the steps: from a list, from the enumeration, or from a seed."""
 
+import itertools
 import random
 import re
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from tests.sequences.faults import FAULTS
-from tests.sequences.operations import OPERATIONS, PAIRS
+from tests.sequences.moments import DONE
+from tests.sequences.operations import OPERATIONS, PAIRS, Operation
 from tests.sequences.player import Player
 from tests.sequences.steps import predict
+from tests.support import power
 
 _OPENING: Final = ("create bot", "first-deploy")
 _DURING: Final = [name for name, fault in FAULTS.items() if fault.during_commands]
@@ -18,7 +21,8 @@ _COMMANDS: Final = [
     f"{name} {target}".strip() for name, row in OPERATIONS.items() for target in row.targets
 ]
 _MAX_PREPARATIONS: Final = 3
-_CASES_PER_NODE: Final = 1 + len(_DURING)
+_CASES_PER_NODE: Final = len(_DURING)
+DISKS: Final = list(power.KINDS)
 
 
 class Plan(NamedTuple):
@@ -27,18 +31,39 @@ class Plan(NamedTuple):
     name: str
     cases: Sequence[Callable[[Player], Iterator[str]]]
     """Each yields its steps, which can depend on the outcomes of earlier ones."""
+    disk: str
     rootless: bool = False
 
 
-def replay(text: str, *, rootless: bool = False) -> Plan:
-    return Plan("replay", [lambda _: map(str.strip, text.split(";"))], rootless)
+def replay(text: str, disk: str = DISKS[0], *, rootless: bool = False) -> Plan:
+    return Plan("replay", [lambda _: map(str.strip, text.split(";"))], disk, rootless)
 
 
 def enumeration(pattern: str = "", *, rootless: bool = False) -> list[Plan]:
-    """Cross each operation with each fault, and add the pairs. The pattern selects cases."""
-    cases = [case for case in _cases() if re.search(pattern, case)]
+    """Cross each operation with each fault but `power`, and add the pairs.
+
+    The pattern selects cases.
+    """
+    return _divide(_cases(), pattern, itertools.cycle(DISKS), rootless)
+
+
+def power_cuts(disk: str, pattern: str = "", *, rootless: bool = False) -> list[Plan]:
+    """Cut the power during each operation, and just after it."""
+    cases = (
+        f"{command} !power @{moment}"
+        for command, operation in _enumerated()
+        for moment in (operation.power_moment or operation.moments[0], DONE)
+    )
+    return _divide(cases, pattern, itertools.repeat(disk), rootless)
+
+
+def _divide(cases: Iterable[str], pattern: str, disks: Iterator[str], rootless: bool) -> list[Plan]:
+    cases = [case for case in cases if re.search(pattern, case)]
     chunks = [cases[at : at + _CASES_PER_NODE] for at in range(0, len(cases), _CASES_PER_NODE)]
-    return [Plan(f"from '{chunk[0]}'", list(map(_prepared, chunk)), rootless) for chunk in chunks]
+    return [
+        Plan(f"from '{chunk[0]}' on {disk}", list(map(_prepared, chunk)), disk, rootless)
+        for chunk, disk in zip(chunks, disks, strict=False)
+    ]
 
 
 def seeded(seed: int, length: int, *, rootless: bool = False) -> Plan:
@@ -52,16 +77,24 @@ def seeded(seed: int, length: int, *, rootless: bool = False) -> Plan:
             pass
         yield step
 
-    return Plan(f"seed {seed}", [case] * length, rootless or seed % 4 == 0)
+    return Plan(
+        f"seed {seed}", [case] * length, DISKS[seed // 2 % len(DISKS)], rootless or seed % 4 == 0
+    )
+
+
+def _enumerated() -> Iterator[tuple[str, Operation]]:
+    for name, operation in OPERATIONS.items():
+        for target in operation.targets[: operation.enumerated]:
+            yield f"{name} {target}".strip(), operation
 
 
 def _cases() -> Iterator[str]:
-    for name, operation in OPERATIONS.items():
-        for target in operation.targets[: operation.enumerated]:
-            command = f"{name} {target}".strip()
+    for command, operation in _enumerated():
+        if operation.weight:
             yield command
-            if operation.moments:
-                yield from (f"{command} !{fault} @{operation.moments[0]}" for fault in _DURING)
+        for fault in _DURING if operation.moments else ():
+            if fault != "power":
+                yield f"{command} !{fault} @{operation.moments[0]}"
     yield from _BETWEEN
     yield from PAIRS
 
@@ -70,6 +103,8 @@ def _prepared(step: str) -> Callable[[Player], Iterator[str]]:
     def case(player: Player) -> Iterator[str]:
         if not player.steps:
             yield from _OPENING
+        if step.startswith("node-start"):  # It has nothing to do on a running node.
+            yield from filter(player.can_play, ["node-stop"])
         if "start" not in step.split():  # A stopped stack would make most cases trivial.
             yield from filter(player.can_play, ["start shop"])
         yield from _shortest_way(player, step)

@@ -1,6 +1,7 @@
 """Play steps on a server, and track the states that their exit statuses allow."""
 
 from collections.abc import Sequence
+from typing import Final
 
 from tests.sequences import application
 from tests.sequences.alerts import Alerts
@@ -8,10 +9,12 @@ from tests.sequences.faults import Harm
 from tests.sequences.host import Command
 from tests.sequences.judge import Judge
 from tests.sequences.model import Node, World
-from tests.sequences.moments import EARLY, MOMENTS, Progress
+from tests.sequences.moments import DONE, EARLY, MOMENTS, Progress
 from tests.sequences.operations import FOREGROUND
 from tests.sequences.server import Server, ViolationError
 from tests.sequences.steps import Call, Step, predict
+
+_READY: Final = "node is ready"
 
 
 class Player:
@@ -55,10 +58,11 @@ class Player:
         self._judge.check_migrations(step)
         self._judge.check_data()
         has_defect = any(call.operation.defect for call in step.calls)
+        is_harmless = step.moment == DONE and not expected_alerts  # Nothing was running.
         self._alerts.check(
             known_alerts,
             expected_alerts,
-            is_planned=not has_defect and (step.fault is None or step.fault.is_planned),
+            is_planned=not has_defect and (not step.fault or step.fault.is_planned or is_harmless),
             can_send=self.worlds[0].node is not Node.STOPPED,
         )
 
@@ -70,16 +74,18 @@ class Player:
             return [], progress.expected_alerts
         call, *others = step.calls
         command = self._start(call)
-        if command.line == FOREGROUND:
+        if command.line == FOREGROUND and not step.fault:
             return [], set()
         progress = Progress(server, command.line, call.args.target)
         if step.moment:
             has_come = MOMENTS[step.moment]
-            server.watch(server.timeout, lambda: has_come(progress) or command.status is not None)
-            if command.status is not None:
-                self.missed_moments += 1
+            server.watch(server.timeout, lambda: has_come(progress) or _is_done(command))
+            self.missed_moments += step.moment != DONE and _is_done(command)
         if step.fault:
-            step.fault.inject(progress, node)
+            after = call.apply(self.worlds[0]).node
+            step.fault.inject(progress, after if step.moment == DONE else node)
+            if step.moment != DONE and Node.STOPPED in (node, after):
+                progress.expected_alerts.clear()  # The node may have been stopped or not.
         commands = [server.finish(each) for each in [command, *map(self._start, others)]]
         return commands, progress.expected_alerts
 
@@ -87,6 +93,8 @@ class Player:
         host = self._server.host
         if call.operation.deploys:
             application.write_stack(host.directory / f"{call.args.release}.yml", call.args.file)
+        if call.operation.edit:
+            application.edit_site(host, call.operation.edit, call.args.target, call.args.release)
         return host.start(call.format(call.operation.line, host.directory))
 
     def _after_command(self, step: Step, command: Command) -> list[World]:
@@ -129,6 +137,10 @@ class Player:
             self._judge.check_released(step.calls[0], self.worlds[0], first)
             self._judge.check_processes(worlds, "exit status 0 without the effect")
         return worlds
+
+
+def _is_done(command: Command) -> bool:
+    return command.status is not None or (command.line == FOREGROUND and _READY in command.output)
 
 
 def _must_finish(step: Step) -> bool:

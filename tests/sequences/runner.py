@@ -4,6 +4,7 @@ import compileall
 import contextlib
 import shlex
 import shutil
+import subprocess
 import sys
 import tempfile
 import textwrap
@@ -72,7 +73,7 @@ class Runner:
         """Take cases from the queue until one fails."""
         directory = Path(tempfile.mkdtemp(prefix="sequence-"))
         application.install(directory)
-        host = Host(directory, self._installation, rootless=plan.rootless)
+        host = Host(directory, self._installation, plan.disk, rootless=plan.rootless)
         server = Server(host, self.timeout, self._cancelled)
         player = Player(server)
         with contextlib.ExitStack() as cleanup:
@@ -108,7 +109,11 @@ class Runner:
         status = host.start("timeout 20 swarmd status")
         status.wait()
         (host.directory / "commands.log").write_text("\n\n".join(map(str, host.commands)))
+        subprocess.run(
+            ["cp", "-a", host.path("lib"), host.path("site"), host.directory], check=False
+        )
         replay = ["python", "-m", "tests.sequences", "--replay", "; ".join(player.steps)]
+        replay += ["--disk", plan.disk]
         if plan.rootless:
             replay.append("--rootless")
         if self.release:

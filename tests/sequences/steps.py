@@ -3,6 +3,7 @@
 stop web.2                          an operation and its target
 !power                              a fault between commands
 deploy !manager @started            a fault at a moment of the command
+deploy !power @done                 a fault just after it
 deploy & rollback shop @started     a second command at that moment
 """
 

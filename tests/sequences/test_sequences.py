@@ -1,5 +1,6 @@
 """Run the sequences. Each failure includes a command that replays it."""
 
+import itertools
 import subprocess
 import sys
 
@@ -13,10 +14,12 @@ from tests.support.paths import ROOT
 pytestmark = pytest.mark.faults
 
 PARTS = 4
-SAMPLE = (
-    "first-deploy; deploy-unhealthy web !power @started",
-    "first-deploy; update db !manager @started; node-stop; node-run; rm shop !hangup @stopping",
-)
+SAMPLE = {
+    "first-deploy; deploy-unhealthy web !power @started": "ext4-lost",
+    "first-deploy; update db !manager @started; node-stop; node-run;"
+    " rm shop !hangup @stopping": "xfs-lost",
+    "site-deploy queue !power @done": "xfs-empty",
+}
 
 
 @pytest.fixture(autouse=True)
@@ -37,12 +40,17 @@ def test_model_imports_nothing_from_the_product():
 
 
 def test_sample():
-    assert_clean(map(plans.replay, SAMPLE))
+    assert_clean(itertools.starmap(plans.replay, SAMPLE.items()))
 
 
 @pytest.mark.parametrize("part", range(PARTS))
 def test_enumeration(part):
     assert_clean(plans.enumeration()[part::PARTS])
+
+
+@pytest.mark.parametrize("disk", plans.DISKS)
+def test_power_cuts(disk):
+    assert_clean(plans.power_cuts(disk))
 
 
 def test_sequences_that_seeds_found():
@@ -58,16 +66,26 @@ def test_seeds():
 
 
 @pytest.mark.parametrize(
-    ("steps", "violation"),
+    ("release", "disk", "steps", "violation"),
     [
-        ("create bot; node-stop; node-run", "two copies at once"),
-        ("first-deploy; deploy-unhealthy web !reboot @started", "wrong processes"),
-        ("create bot; !power", "a failure caused no alert"),
+        ("0.6.0", "ext4-lost", "create bot; node-stop; node-run", "two copies at once"),
+        (
+            "0.6.0",
+            "ext4-lost",
+            "first-deploy; deploy-unhealthy web !reboot @started",
+            "wrong processes",
+        ),
+        ("0.6.0", "ext4-lost", "create bot; !power", "a failure caused no alert"),
+        ("0.7.0", "xfs-empty", "site-deploy queue !power @done", "wrong processes"),
+        ("0.7.0", "xfs-lost", "site-deploy queue; ctl-stop queue !power @done", "wrong processes"),
     ],
-    ids=["doubled-program", "no-rollback-after-reboot", "silent-power-cut"],
+    ids=[
+        *("doubled-program", "no-rollback-after-reboot", "silent-power-cut"),
+        *("emptied-file", "undone-stop"),
+    ],
 )
-def test_known_fault_is_detected(steps, violation):
-    runner = Runner(release="0.6.0", timeout=60, keeps_failed_hosts=False)
-    (failure,) = runner.run([plans.replay(steps)])
+def test_known_fault_is_detected(release, disk, steps, violation):
+    runner = Runner(release=release, timeout=60, keeps_failed_hosts=False)
+    (failure,) = runner.run([plans.replay(steps, disk)])
     assert violation in failure.splitlines()[0]
-    assert failure.endswith(f"--replay '{steps}' --release 0.6.0")
+    assert failure.endswith(f"--replay '{steps}' --disk {disk} --release {release}")

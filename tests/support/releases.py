@@ -26,6 +26,11 @@ RELEASES: Final = {
     "0.7.0": "9874b50c",
 }
 FIRST_RELEASE, *_, LAST_RELEASE = RELEASES.values()
+_COMMANDS: Final = {
+    "swarmd": "swarmd.__main__",
+    "swarmctl": "swarmd.ctl.__main__",
+    "supervisorctl": "supervisor.supervisorctl",
+}
 _SOURCE: Final = ("swarmd", "workers", "supervisord.conf")
 
 
@@ -59,7 +64,7 @@ def install_release(source: Path, directory: Path) -> Path:
     (packages,) = directory.glob("lib/python*/site-packages")
     (packages / "release.pth").write_text(f"{source}\n{sysconfig.get_path('purelib')}\n")
     (packages / "swarmd-tests.pth").write_text(PTH_LINE)
-    for name, module in (("swarmd", "swarmd.__main__"), ("swarmctl", "swarmd.ctl.__main__")):
+    for name, module in _COMMANDS.items():
         script = directory / "bin" / name
         script.write_text(f"#!{directory}/bin/python\nfrom runpy import run_module\n")
         with script.open("a") as file:
