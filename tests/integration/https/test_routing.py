@@ -6,11 +6,13 @@ import json
 import os
 import re
 import shutil
+import signal
 import socket
 import ssl
 import subprocess
 import sys
 import tempfile
+import threading
 import uuid
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -69,6 +71,44 @@ class Handler(http.server.BaseHTTPRequestHandler):
 server = http.server.ThreadingHTTPServer(("", int(os.environ["PORT"])), Handler)
 server.serve_forever(0.05)
 threading.Event().wait()
+"""
+FAULTY = r"""
+import os, socket, socketserver, struct, sys
+OK = b"HTTP/1.1 200 OK\r\n"
+CHUNKED = b"Transfer-Encoding: chunked\r\n\r\n"
+RESPONSES = {
+    "invalid-chunk": OK + CHUNKED + b"hello\r\n",
+    "invalid-second-chunk": OK + CHUNKED + b"1\r\na\r\nhello\r\n",
+    "invalid-error": b"HTTP/1.1 502 Bad Gateway\r\n" + CHUNKED + b"hello\r\n",
+    "invalid-gzip": OK + b"Content-Encoding: gzip\r\nContent-Length: 5\r\n\r\nhello",
+    "invalid-header": OK + b"A\0: b\r\n\r\n",
+    "long-header": OK + b"A: " + b"b" * 100_000 + b"\r\n\r\n",
+    "partial-status": OK[:10],
+    "partial-header": OK + b"A: b",
+    "partial-body": OK + b"Content-Length: 9\r\n\r\nab",
+    "close": b"",
+    "reset": b"",
+    "timeout": b"",
+    "ok": OK + CHUNKED + b"2\r\nok\r\n0\r\n\r\n",
+}
+class Handler(socketserver.StreamRequestHandler):
+    def handle(self):
+        path = self.rfile.readline().split()[1].decode()
+        headers = dict(line.split(b": ") for line in iter(self.rfile.readline, b"\r\n"))
+        with open(sys.argv[1], "a") as file:
+            print(path, os.getpid(), file=file)
+        _, fault, *rest = path.split("/")
+        if "unread" not in rest:
+            self.rfile.read(int(headers.get(b"Content-Length", 0)))
+        self.wfile.write(RESPONSES[fault])
+        if fault == "timeout":
+            self.rfile.read()
+        if fault == "reset":
+            self.request.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            self.rfile.close()
+            self.request.close()
+socketserver.ThreadingTCPServer.request_queue_size = 100
+socketserver.ThreadingTCPServer(("", int(os.environ["PORT"])), Handler).serve_forever()
 """
 DOWNLOAD = """
 def app(environ, start_response):
@@ -222,12 +262,142 @@ def test_request_that_was_sent_is_not_repeated(cluster, tmp_path, method, size):
     assert (tmp_path / "seen").read_text().split() == [method]
 
 
-def test_refused_request_goes_to_another_replica(cluster):
-    create(cluster, "deaf", "deaf.internal", "--replicas=2")
-    cluster.get("https://deaf.internal/deafen")
-    with connect(cluster, "https://deaf.internal") as connection:
+class Faulty:
+    """A service that responds as the path asks, and records each request that it receives."""
+
+    url = "https://faulty.internal"
+
+    def __init__(self, cluster, log):
+        self._client, self._address, self._log = cluster.client(), cluster.manager.host.address, log
+
+    def send(self, path, body=None, headers=None):
+        """Return the request's unique path, and whether it has succeeded."""
+        path = f"{path}/{uuid.uuid4().hex}"
+        try:
+            response = self._client.request(self._address, self.url + path, body, headers or {})
+        except (OSError, http.client.HTTPException):
+            return path, False
+        return path, response.status == 200
+
+    def receivers(self, path):
+        return list(map(int, re.findall(f"^{path} (.+)", self._log.read_text(), re.MULTILINE)))
+
+
+@pytest.fixture(scope="module")
+def faulty(cluster, tmp_path_factory):
+    log = tmp_path_factory.mktemp("faulty") / "requests"
+    rules = """
+        location ~ /own/ { proxy_pass http://$swarmd_service; }
+        location ~ /streamed/ { proxy_request_buffering off; proxy_pass http://$swarmd_service; }
+        location /timeout { proxy_read_timeout 1s; proxy_pass http://$swarmd_service; }
+    """
+    include(cluster, log.with_name("site.conf"), rules, "faulty.internal")
+    command = (PYTHON, "-c", FAULTY, str(log))
+    create(cluster, "faulty", "faulty.internal", "--replicas=2", command=command)
+    cluster.get(f"{Faulty.url}/ok")
+    return Faulty(cluster, log)
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        *("invalid-chunk", "invalid-second-chunk", "invalid-error", "invalid-chunk/own"),
+        *("invalid-header", "long-header", "partial-status", "partial-header", "partial-body"),
+        *("close", "close/own", "close/streamed", "invalid-chunk/streamed", "reset", "timeout"),
+    ],
+)
+def test_request_with_a_faulty_response_is_not_repeated(faulty, fault):
+    upgrade = {"Connection": "upgrade", "Upgrade": "websocket"}
+    bodies = [None, None, b"order", bytes(4 << 20), iter([b"or", b"der"])]
+    with ThreadPoolExecutor(len(bodies)) as threads:
+        results = threads.map(faulty.send, [f"/{fault}"] * 5, bodies, [upgrade, *[None] * 4])
+    for path, has_succeeded in results:
+        assert (len(faulty.receivers(path)), has_succeeded) == (1, False)
+
+
+def test_request_with_a_response_that_a_filter_rejects_is_not_repeated(faulty, set_include):
+    set_include("gunzip on;", domain="")
+    path, has_succeeded = faulty.send("/invalid-gzip", b"order")
+    assert (len(faulty.receivers(path)), has_succeeded) == (1, False)
+
+
+def test_upload_is_not_repeated_if_its_response_fails_early(faulty):
+    """The site may still be sending the body to the relay, so this is a race."""
+    body = bytes(4 << 20)
+    with ThreadPoolExecutor(3) as threads:
+        results = list(threads.map(faulty.send, ["/invalid-chunk/unread"] * 150, [body] * 150))
+    assert {len(faulty.receivers(path)) for path, _ in results} == {1}
+
+
+def test_chunked_response_has_only_its_own_headers(cluster, faulty):
+    response = send(cluster, f"{faulty.url}/ok")
+    assert (response.text, response.headers["X-Pad"]) == ("ok", None)
+
+
+@contextlib.contextmanager
+def load(faulty):
+    """Send requests from six clients during the block, and yield the list of their results."""
+    results, stop = [], threading.Event()
+
+    def visit(body):
+        while not stop.is_set():
+            results.append(faulty.send("/ok", body))
+
+    with ThreadPoolExecutor(6) as threads:
+        visits = threads.map(visit, [None, b"order", bytes(1 << 20)] * 2)
+        try:
+            wait(lambda: len(results) > 20, "the first responses")
+            yield results
+        finally:
+            stop.set()
+        list(visits)
+
+
+def test_release_and_reload_under_load_fail_and_repeat_no_request(cluster, faulty):
+    with load(faulty) as results:
+        domains = "--domains=faulty.internal,reloaded.internal"
+        cluster.ctl("service", "update", "--env-add=RELEASE=2", domains, "faulty")
+        cluster.get("https://reloaded.internal/ok")
+    assert {(len(faulty.receivers(path)), is_ok) for path, is_ok in results} == {(1, True)}
+    assert len({faulty.receivers(path)[0] for path, _ in results}) == 4
+
+
+def test_killed_replica_fails_only_its_open_requests(cluster, faulty):
+    with load(faulty) as results:
+        pids = {faulty.receivers(path)[0] for path, _ in results[:]}
+        os.kill(min(pids), signal.SIGKILL)
+        wait(lambda: {*faulty.receivers(results[-1][0])} - pids, "the replacement")
+    failed = [faulty.receivers(path) for path, has_succeeded in results if not has_succeeded]
+    assert len(failed) <= 6
+    # The kernel may have received a request that the program has not read.
+    assert all(receivers in ([], [min(pids)]) for receivers in failed)
+    assert {len(faulty.receivers(path)) for path, is_ok in results if is_ok} == {1}
+
+
+@pytest.mark.parametrize("path", ["/", "/own"])
+def test_refused_request_goes_to_another_replica(cluster, tmp_path, path):
+    name = f"deaf{len(path)}"
+    location = "location /own { proxy_pass http://$swarmd_service; }"
+    include(cluster, tmp_path / "site.conf", location, f"{name}.internal")
+    create(cluster, name, f"{name}.internal", "--replicas=2")
+    cluster.get(f"https://{name}.internal/deafen")
+    with connect(cluster, f"https://{name}.internal") as connection:
         for _ in range(6):
-            assert fetch(connection, body=bytes(1 << 20))["size"] == 1 << 20
+            assert fetch(connection, path, bytes(1 << 20))["size"] == 1 << 20
+
+
+def test_location_for_another_server_repeats_no_post(cluster, set_include, tmp_path):
+    ports = [path.stem for path in nginx_directory(cluster.manager).glob("[0-9]*.sock")]
+    server = f"server 127.0.0.1:{min(ports)} max_fails=0;"  # the service shop
+    set_include(f"upstream others {{ {server} {server} }}", domain="")
+    set_include("""
+        location /a {
+            proxy_pass http://$swarmd_service;
+            location /abort { proxy_pass http://others; }
+        }
+    """)
+    assert send(cluster, f"https://other.internal/abort?{tmp_path}/seen", b"order").status == 502
+    assert (tmp_path / "seen").read_text().split() == ["POST"]
 
 
 @pytest.mark.parametrize("version", ["--http1.1", "--http2"])

@@ -17,8 +17,16 @@ from typing import Final
 from swarmd.api.networking.proxy_settings import HTTP_BLOCK
 from swarmd.api.protos.proxy_pb2 import SiteTable
 from swarmd.system import nginx_directives
-from swarmd.system.nginx_directives import Directive, find_failures, passes_to_service, walk
+from swarmd.system.nginx_directives import (
+    SERVICE_VARIABLE,
+    Directive,
+    find_failures,
+    passes_to_service,
+    walk,
+)
 
+RETRY: Final = "proxy_next_upstream error non_idempotent;"
+"""For requests to a relay, whose connection fails only if it has not sent them."""
 _HEADERS: Final = {
     "Host": "$host$swarmd_port",
     "Upgrade": "$swarmd_upgrade",
@@ -59,9 +67,10 @@ def parse(text: str) -> list[Directive]:
 
 
 def add_headers(text: str, http_block: Sequence[Directive]) -> tuple[str, str]:
-    """Return the headers that a site's top level inherits, and its file with those of locations."""
+    """Return the headers that a site's top level inherits, and its file with the added lines."""
     block, inherited = parse(text), _DEFAULT_LINES | _own_headers(http_block)
-    for offset, lines in sorted(_list_insertions(block, inherited), reverse=True):
+    insertions = [*_list_insertions(block, inherited), *_list_retries(block)]
+    for offset, lines in sorted(insertions, reverse=True):
         text = f"{text[:offset]} {lines} {text[offset:]}"  # The line numbers stay the same.
     return _missing_headers(block, inherited), text
 
@@ -89,6 +98,23 @@ def _list_insertions(
             if passes_to_service(item):
                 yield item.block_start, _missing_headers(item.children, inherited)
             yield from _list_insertions(item.children, inherited)
+
+
+def _list_retries(block: Sequence[Directive]) -> Iterator[tuple[int, str]]:
+    """Skip the locations that have their own rule, and those that contain another server."""
+    if any(item.name == "proxy_next_upstream" for item in block):
+        return
+    for item in block:
+        if item.name == "location" and item.block_start is not None:
+            has_exception = any(
+                child.name == "proxy_next_upstream"
+                or (child.name == "proxy_pass" and not SERVICE_VARIABLE.search(child.value))
+                for child in walk(item.children)
+            )
+            if passes_to_service(item) and not has_exception:
+                yield item.block_start, RETRY
+            else:
+                yield from _list_retries(item.children)
 
 
 def largest_size(block: Iterable[Directive], name: str) -> int:

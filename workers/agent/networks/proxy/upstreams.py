@@ -8,6 +8,15 @@ server cannot do these two things:
 - Repeat only a request that was never sent. The relay makes one attempt, and closes its connection
   without a response if it sent nothing. The site repeats the request only then.
 
+The site cannot tell why the relay's connection has ended, and a reload ends the idle ones. Once the
+relay has sent a request, the site must therefore get the header of a response. nginx would prevent
+that in two ways if it cannot decode the response's body:
+
+- It discards a header that it has postponed to share a write with the body. Padding makes the
+  header of an encoded response too long to be postponed. The site hides `X-Pad` by default.
+- It closes at once, so a site that is still writing an upload fails before it reads the header.
+  After `post_action`, nginx ends the request normally, and first reads the rest of the upload.
+
 The relay opens a connection for each request. A program may close an idle connection at any time,
 and a request that is lost in this way cannot be distinguished from one that crashed the program.
 """
@@ -18,23 +27,28 @@ from typing import Final
 from swarmd.api.protos.proxy_pb2 import Upstream
 from swarmd.system.nginx_directives import Directive
 from workers.agent.networks.ingress.replica_addresses import list_addresses
-from workers.agent.networks.proxy.includes import largest_size
+from workers.agent.networks.proxy.includes import RETRY, largest_size
 
 _ATTEMPTS: Final = 5
 _HEADER_BYTES: Final = 32 << 10
-MAPS: Final = r"""
-    map $upstream_status:$request_method:$upstream_http_content_type $swarmd_buffering {
+_POSTPONED_BYTES: Final = 512
+MAPS: Final = rf"""
+    map $upstream_http_transfer_encoding$upstream_http_content_encoding $swarmd_padding {{
+        default {"x" * _POSTPONED_BYTES};
+        "" "";
+    }}
+    map $upstream_status:$request_method:$upstream_http_content_type $swarmd_buffering {{
         default "";
         "~^1" no;  # Older versions treat the response after Early Hints as a body without an end.
         "~*:(text/event-stream|multipart/x-mixed-replace)|:POST:text/plain" no;
         "~*:application/((x-)?ndjson|jsonl|json-seq|grpc-web|connect\+)" no;
-    }
-    map $swarmd_upgrade $swarmd_replica_connection { default upgrade; "" close; }
+    }}
+    map $swarmd_upgrade $swarmd_replica_connection {{ default upgrade; "" close; }}
     # gRPC, in an include file, cannot pass the relay.
-    map $http2:$content_type $swarmd_service {
+    map $http2:$content_type $swarmd_service {{
         default port-$swarmd_target;
         "~^h2:application/grpc($|[+;])" 127.0.0.1:$swarmd_target;
-    }
+    }}
 """
 _SERVICE: Final = """
     upstream port-{port} {{ {relay} keepalive 64; }}
@@ -82,8 +96,15 @@ _SERVICE: Final = """
         proxy_buffering off;
         proxy_next_upstream off;
         add_header X-Accel-Buffering $swarmd_buffering always;
+        add_header X-Pad $swarmd_padding always;
+        postpone_output {postponed_bytes};
+        lingering_close on;
         error_page 502 504 = @failed;
-        location / {{ proxy_pass http://replicas-{port}; }}
+        location / {{ proxy_pass http://replicas-{port}; post_action @ended; }}
+        location @ended {{
+            if ($request_completion) {{ return 204; }}
+            return 500;  # Neither status is sent, but this one closes the connection.
+        }}
         location @failed {{
             if ($upstream_bytes_sent = 0) {{ return 444; }}
             add_header X-Accel-Redirect @swarmd_failed always;
@@ -95,7 +116,7 @@ _NGINX_HEADERS: Final = " ".join(
     f"proxy_ignore_headers X-Accel-{name}; proxy_pass_header X-Accel-{name};"
     for name in ("Buffering", "Charset", "Expires", "Limit-Rate", "Redirect")
 )
-FORWARD: Final = "proxy_next_upstream error non_idempotent; proxy_pass http://port-{port};"
+FORWARD: Final = RETRY + " proxy_pass http://port-{port};"
 
 
 def render(port: int, upstream: Upstream, included: Sequence[Directive]) -> str:
@@ -110,6 +131,7 @@ def render(port: int, upstream: Upstream, included: Sequence[Directive]) -> str:
         relay=" ".join([f"server unix:{port}.sock max_fails=0;"] * _ATTEMPTS),
         replicas=" ".join([*replicas, "hash $http_x_real_ip;" if upstream.affinity else backup]),
         nginx_headers=_NGINX_HEADERS,
+        postponed_bytes=_POSTPONED_BYTES,
         request_bytes=max(_HEADER_BYTES, largest_size(included, "large_client_header_buffers")),
         response_bytes=max(_HEADER_BYTES, largest_size(included, "proxy_buffer_size")),
     )
