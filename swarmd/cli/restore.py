@@ -80,6 +80,7 @@ def restore(  # noqa: PLR0917
             _print_uploads(plan, {chunk.digest for chunk in plan.uploads})
         else:
             asyncio.run(_restore(plan, directory, force=force))
+        _print_skipped_runs(plan)
 
 
 def _check_unused(state_dir: StateDir, *, force: bool) -> None:
@@ -205,6 +206,13 @@ def _print_next_steps(plan: RestorePlan) -> None:
             f"  workers look for a manager at {', '.join(addresses)}: give this host one of these"
             " addresses, or start them with --join-addr and the worker token"
         )
+
+
+def _print_skipped_runs(plan: RestorePlan) -> None:
+    if plan.takeover.skipped:
+        click.echo("these jobs skip the runs that the old cluster may have made since the backup:")
+    for name in plan.takeover.skipped:
+        click.echo(f"  {name}: to run it after the start, use `swarmctl service run {name}`")
 
 
 def _format_nodes(nodes: Sequence[api.Node]) -> str:

@@ -8,13 +8,14 @@
 - Nodes that were being promoted remain workers.
 - All other nodes keep their certificates and tasks.
 - Data may have been created or moved since the backup, so the nodes have to report it again.
+- Jobs may have run since the backup, so `restored_runs` skips those runs.
 
 The store version jumps far ahead. The cluster kept issuing versions after the backup was taken, and
 clients must never see the same version for two different states.
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 from swarmd import api
 from swarmd.api import defaults, tasks, times
@@ -22,10 +23,12 @@ from swarmd.api.nodes import manager_node
 from swarmd.api.protos.data_pb2 import DataStamp, ReplicaData
 from swarmd.api.protos.node_loss_pb2 import Lease
 from swarmd.api.protos.pins_pb2 import Pin
+from swarmd.api.replicas.sources import by_service
 from swarmd.api.runtime import data_stamps, replica_data
 from swarmd.api.settings import kinds, options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.errors import CorruptStateError
+from swarmd.store import restored_runs
 from swarmd.store.backend import Row, Snapshot
 from swarmd.store.rows import decode_row, is_known
 
@@ -33,6 +36,7 @@ VERSION_GAP: Final = 1_000_000_000
 ORPHANED_MESSAGE: Final = (
     "Task belonged to a manager that was lost; the cluster was restored from a backup"
 )
+_T = TypeVar("_T")
 
 
 class Host(NamedTuple):
@@ -57,6 +61,8 @@ class Takeover(NamedTuple):
     """Nodes whose promotion was cancelled."""
     waiting: dict[str, str]
     """The replicas that are pinned to a removed manager, with its hostname."""
+    skipped: list[str]
+    """The names of the scheduled services that skip a run."""
 
 
 def take_over(
@@ -70,9 +76,13 @@ def take_over(
     removed = [node for node in nodes if _is_manager(node)]
     version = max([snapshot.version, *(row.version for row in snapshot.rows)]) + VERSION_GAP
     tx = _Transaction(objects, version, now)
-    local_node = tx.put("node", _make_local_node(removed, node_id, host))
-    if any(node.id == host.node_id for node in removed):
-        _keep_pins(tx, host.node_id, node_id)
+    former = _find_former(removed, host)
+    local_node = tx.put("node", _make_local_node(former, node_id))
+    skipped = _skip_runs(tx, now)
+    if former is not None:
+        _keep_results(tx, former.id, node_id, is_same_host=former.id == host.node_id)
+        if former.id == host.node_id:
+            _keep_pins(tx, former.id, node_id)
     demoted = [
         tx.put("node", _cancel_promotion(node)) for node in nodes if _is_being_promoted(node)
     ]
@@ -82,7 +92,8 @@ def take_over(
     rows += [row for row in tx.rows.values() if row.data is not None]
     cluster = objects["cluster", cluster.id]
     waiting = _find_waiting(objects, removed)
-    return Takeover(Snapshot(version, rows), cluster, local_node, removed, demoted, waiting)
+    store = Snapshot(version, rows)
+    return Takeover(store, cluster, local_node, removed, demoted, waiting, skipped)
 
 
 class _Transaction:
@@ -93,6 +104,9 @@ class _Transaction:
         self.rows: dict[tuple[str, str], Row] = {}
         self._version = version
         self._now = times.timestamp(now)
+
+    def find(self, kind: type[_T]) -> list[_T]:
+        return [obj for obj in self.objects.values() if isinstance(obj, kind)]
 
     def put(self, kind: str, obj: Any) -> Any:
         if (kind, obj.id) not in self.objects:
@@ -129,13 +143,32 @@ def _remove_nodes(tx: _Transaction, cluster: api.Cluster, nodes: list[api.Node])
         updated.blacklisted_certificates[node_id].Clear()
         tx.delete("node", node_id)
     tx.put("cluster", updated)
-    for task in [obj for obj in tx.objects.values() if isinstance(obj, api.Task)]:
+    for task in tx.find(api.Task):
         if task.node_id in removed_ids and task.status.state < api.TaskState.COMPLETE:
             tx.orphan(task)
     # A scheduled backup always contains its own lease, which would delay the job's next run.
-    for lease in [obj for obj in tx.objects.values() if isinstance(obj, Lease)]:
+    for lease in tx.find(Lease):
         if lease.node_id in removed_ids:
             tx.delete("lease", lease.id)
+
+
+def _skip_runs(tx: _Transaction, now: float) -> list[str]:
+    grouped, names = by_service(tx.find(api.Task)), []
+    for service in tx.find(api.Service):
+        for kind, obj in restored_runs.skip(service, grouped[service.id], now):
+            tx.put(kind, obj)
+            if obj is service:
+                names.append(service.spec.annotations.name)
+    return sorted(names)
+
+
+def _keep_results(tx: _Transaction, old_id: str, new_id: str, *, is_same_host: bool) -> None:
+    for task in tx.find(api.Task):
+        service = tx.objects.get(("service", task.service_id))
+        is_result = task.node_id == old_id and tasks.is_terminal(task)
+        if is_result and service and restored_runs.is_inherited(service, is_same_host=is_same_host):
+            task.node_id = new_id
+            tx.put("task", task)
 
 
 def _keep_pins(tx: _Transaction, old_id: str, new_id: str) -> None:
@@ -218,13 +251,17 @@ def _is_being_promoted(node: api.Node) -> bool:
     return not _is_manager(node) and node.spec.desired_role == api.NodeRole.MANAGER
 
 
-def _make_local_node(managers: list[api.Node], node_id: str, host: Host) -> api.Node:
+def _find_former(managers: list[api.Node], host: Host) -> api.Node | None:
     def likeness(manager: api.Node) -> tuple[bool, ...]:
         has_name = bool(host.hostname) and manager.description.hostname == host.hostname
         return manager.id == host.node_id, has_name, manager.manager_status.leader
 
+    return max(managers, key=likeness, default=None)
+
+
+def _make_local_node(former: api.Node | None, node_id: str) -> api.Node:
     node = manager_node(node_id)
-    if (former := max(managers, key=likeness, default=None)) is not None:
+    if former is not None:
         node.spec.annotations.CopyFrom(former.spec.annotations)
         node.spec.availability = former.spec.availability
     return node

@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -96,3 +97,24 @@ def test_started_program_returns_after_a_restore_on_its_host(
     pid = wait_replaced(node, "bot", [pid])
     node.ctl("restart", "bot").check_returncode()
     wait_replaced(node, "bot", [pid])
+
+
+def test_restore_repeats_no_scheduled_run(node: RealNode, tmp_path: Path) -> None:
+    node.run()
+    (tmp_path / "key").write_text("a long passphrase")
+    arguments = f"--passphrase-file={tmp_path}/key", f"{tmp_path}/backup"
+    due = datetime.now(UTC) + timedelta(seconds=8)
+    schedule, runs = f"--schedule={due:%S %M %H %d %m} *", tmp_path / "runs"
+    node.ctl("start", "bill", schedule, "--", "sh", "-c", f"echo >>{runs}").check_returncode()
+    node.ctl("backup", *arguments).check_returncode()
+    wait(runs.exists, "the scheduled run")
+    node.swarmd("stop", "--tasks").check_returncode()
+
+    output = node.swarmd("restore", "--force", *arguments).stdout
+    node.run()
+    start_program(node, "bot")  # The orchestrators have seen the job by now.
+
+    assert runs.read_text() == "\n"
+    (command,) = re.findall(r"bill: .*`swarmctl (.*)`", output)
+    node.ctl(*command.split()).check_returncode()
+    assert runs.read_text() == "\n\n"

@@ -5,6 +5,8 @@ from typing import Any
 import pytest
 
 from swarmd import api
+from swarmd.api import labels, tasks, times
+from swarmd.api.jobs import runs, schedules
 from swarmd.api.protos.node_loss_pb2 import Lease
 from swarmd.errors import CorruptStateError
 from swarmd.store import Row, Snapshot
@@ -18,6 +20,7 @@ KINDS = {
     api.Node: "node",
     api.Task: "task",
     api.Secret: "secret",
+    api.Service: "service",
     Lease: "lease",
 }
 State = api.TaskState
@@ -127,3 +130,72 @@ def test_only_the_leases_of_former_managers_are_released():
     result = restore(builders.cluster(), old, worker, *leases)
 
     assert {"queue.1"} == get_objects(result, Lease).keys()
+
+
+HOUR = 3600.0
+
+
+def make_job(schedule, *, last_run, mode="replicated_job", **options):
+    job = builders.service("report", labels={labels.CRON: schedule} if schedule else {})
+    job.spec.annotations.labels.update({f"{labels.CRON}.{k}": v for k, v in options.items()})
+    getattr(job.spec, mode).SetInParent()
+    runs.begin(job, last_run, runs.BY_SCHEDULE)
+    return job
+
+
+@pytest.mark.parametrize(
+    ("schedule", "options", "next_run", "skipped"),
+    [
+        ("0 * * * *", {}, HOUR, ["report"]),
+        ("0 * * * *", {"missed": "skip"}, HOUR, ["report"]),
+        ("0 * * * *", {"overlap": "queue"}, HOUR, ["report"]),
+        ("@every 2h", {}, HOUR, ["report"]),
+        ("@every 7h", {}, 2 * HOUR, []),
+        ("0 * * * *", {"paused": "true"}, None, []),
+    ],
+)
+def test_runs_that_were_due_since_the_backup_are_skipped(schedule, options, next_run, skipped):
+    job = make_job(schedule, last_run=NOW - 5 * HOUR, **options)
+    runs.end(job, NOW - 5 * HOUR + 1)
+
+    result = restore(builders.cluster(), manager("old"), job)
+
+    restored = get_objects(result, api.Service)[job.id]
+    due = runs.next_at(restored, schedules.read(restored.spec), NOW + 1)
+    assert (due and due - NOW, result.skipped) == (next_run, skipped)
+
+
+@pytest.mark.parametrize("host", ["old", "worker"])
+def test_run_that_was_active_in_the_backup_is_not_repeated(host):
+    nodes = {"old": manager("old"), "worker": builders.node()}
+    job = make_job("0 0 1 1 *", last_run=NOW - 60)
+    task = builders.task(job, state=State.ASSIGNED, node_id=nodes[host].id)
+    task.desired_state = State.COMPLETE
+
+    result = restore(builders.cluster(), *nodes.values(), job, task)
+
+    assert runs.is_idle(get_objects(result, api.Service)[job.id])
+    assert not tasks.is_wanted_job(get_objects(result, api.Task)[task.id])
+    assert result.skipped == ["report"]
+
+
+def test_schedule_of_swarm_cronjob_continues_from_the_restore():
+    schedule = {labels.CRONJOB: "true", "swarm.cronjob.schedule": "0 * * * *"}
+    service = builders.service("report", replicas=0, labels=schedule)
+    service.meta.updated_at.CopyFrom(times.timestamp(NOW - 10))
+
+    result = restore(builders.cluster(), manager("old"), service)
+
+    assert times.seconds(get_objects(result, api.Service)[service.id].meta.updated_at) == NOW
+    assert result.skipped == ["report"]
+
+
+@pytest.mark.parametrize("is_same_host", [True, False])
+def test_global_job_is_done_only_on_the_host_that_has_run_it(is_same_host):
+    old, job = manager("old"), make_job("", last_run=NOW - HOUR, mode="global_job")
+    task = builders.task(job, state=State.COMPLETE, node_id=old.id)
+    snapshot = make_snapshot(builders.cluster(), old, job, task)
+
+    result = take_over(snapshot, "own", NOW, "the file", Host(old.id if is_same_host else ""))
+
+    assert get_objects(result, api.Task)[task.id].node_id == ("own" if is_same_host else old.id)
