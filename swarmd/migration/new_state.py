@@ -13,12 +13,11 @@ from swarmd.migration.source_cluster import SourceCluster
 from swarmd.security import data_key, key_file
 from swarmd.state.state_dir import PRIVATE_DIR, StateDir
 from swarmd.store import SqliteBackend
-from swarmd.store.recovery import install_staged
+from swarmd.store.recovery import install_staged, make_staging
 from swarmd.store.snapshot import import_snapshot
 from swarmd.system.trees import remove_tree
 
-_STAGING: Final = "importing"
-_IGNORED: Final = (_STAGING, "log", "lost+found")
+_IGNORED: Final = ("restoring", "log", "lost+found")
 
 
 def require_empty(state_dir: StateDir) -> None:
@@ -39,12 +38,10 @@ async def create_state_dir(
     state_dir: StateDir, source: SourceCluster, store: api.StoreSnapshot
 ) -> None:
     """Write the state directory. On an I/O error, clean up and raise CannotBootError."""
-    staging = StateDir(state_dir.root / _STAGING)
-    remove_tree(staging.root)  # left by an import that was killed
+    staging = state_dir.staging
     is_new = not state_dir.root.exists()
     try:
-        for path in (staging.store.parent, staging.root_ca.parent):
-            path.mkdir(mode=PRIVATE_DIR, parents=True)
+        make_staging(state_dir)
         state_dir.root.chmod(PRIVATE_DIR)
         await asyncio.to_thread(_write_certificates, staging, source)
         keys = await asyncio.to_thread(data_key.ensure_data_keys, staging.node_key)

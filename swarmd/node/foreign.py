@@ -1,4 +1,4 @@
-"""Detect another program's state directory before modifying anything in it."""
+"""Detect a state directory that the node cannot use, before modifying anything in it."""
 
 from swarmd.errors import CannotBootError
 from swarmd.ipc.messages import WORKER
@@ -19,4 +19,14 @@ def refuse_raft_log(state_dir: StateDir, role: str) -> None:
             f" Nothing was changed. Run `swarmd import --state-dir {state_dir.root} --into DIR`,"
             f" or demote the node in its swarm first, or move {state_dir.root} away and join as a"
             " new node"
+        )
+
+
+def refuse_unfinished_restore(state_dir: StateDir) -> None:
+    """Raise CannotBootError if a start would create a cluster instead of a half-restored one."""
+    staging = state_dir.staging.root
+    if staging.exists() and not state_dir.node_certificate.exists():
+        raise CannotBootError(
+            "a restore or import has not finished: repeat `swarmd restore --force` or `swarmd"
+            f" import`. To create a new cluster instead, delete {staging}"
         )

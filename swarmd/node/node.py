@@ -48,7 +48,7 @@ from swarmd.node.errors import (
     NodeStartedError,
     NodeStoppedError,
 )
-from swarmd.node.foreign import refuse_raft_log
+from swarmd.node.foreign import refuse_raft_log, refuse_unfinished_restore
 from swarmd.node.listeners import Listeners
 from swarmd.node.lock import explain_loss, hold_lock, wait_lost
 from swarmd.node.option_warnings import option_warnings
@@ -193,6 +193,7 @@ class Node:
     async def _run_with_lock(self) -> None:
         try:
             refuse_raft_log(self._state_dir, self._certified_role())
+            refuse_unfinished_restore(self._state_dir)
             self._state_dir.make()
         except OSError as error:
             msg = f"cannot use the state directory: {error}"
@@ -445,4 +446,4 @@ def _supervisord_info(environment: Mapping[str, str]) -> dict[str, str]:
     """Return the URL of the supervisord that started this process, and the program name."""
     names = [environment.get(f"SUPERVISOR_{part}_NAME", "") for part in ("GROUP", "PROCESS")]
     url = environment.get("SUPERVISOR_SERVER_URL", "")
-    return {"supervisord": url, "program": ":".join(names) if url else ""}
+    return {"supervisord": url, "program": ":".join(names) if any(names) else ""}

@@ -131,6 +131,11 @@ class StateDir:
         return self.root / "force-new-cluster"
 
     @property
+    def staging(self) -> "StateDir":
+        """The files that an unfinished restore or import has not moved into place."""
+        return StateDir(self.root / "restoring")
+
+    @property
     def root_ca(self) -> Path:
         return self.root / "certificates" / "swarm-root-ca.crt"
 

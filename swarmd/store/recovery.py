@@ -3,10 +3,10 @@
 1. Read the objects in the backup and adapt them with `take_over`.
 2. Write the store, the certificates and any uploads to STATE_DIR/restoring.
 3. Move the uploads into place, and any existing state aside if the user asked to replace it.
-4. Move the certificates into place, then the store.
+4. Move the store into place, then the certificates.
 
-Existing state is untouched until step 3. A crash during step 4 can leave certificates without a
-store. The manager then refuses to start, and the restore must be repeated.
+Existing state is untouched until step 3, which moves its certificates first. A node refuses to
+start while it has a staging directory but no certificates, so a crash never creates a new cluster.
 """
 
 import shutil
@@ -26,7 +26,7 @@ from swarmd.security.certificates import BadCertificateError, NodeCertificates
 from swarmd.security.identity import MANAGER, Identity
 from swarmd.security.root_ca import issue_node_certificates
 from swarmd.state.artifact_dirs import ArtifactDirs
-from swarmd.state.state_dir import PRIVATE_DIR, StateDir, fsync_path
+from swarmd.state.state_dir import PRIVATE_DIR, StateDir, fsync_path, make_directory, make_private
 from swarmd.store.backend import Snapshot
 from swarmd.store.backup import unpack
 from swarmd.store.backup_uploads import write_uploads
@@ -62,16 +62,24 @@ def read_backup(
     return RestorePlan(contents.info, original, takeover, certificates, contents.uploads)
 
 
+def make_staging(state_dir: StateDir) -> None:
+    """Create an empty staging directory. Raises OSError."""
+    staging = state_dir.staging
+    make_private(state_dir.root)
+    for path in list(staging.root.glob("*")):  # left by an interrupted attempt
+        remove_tree(path)
+    for path in (staging.store.parent, staging.root_ca.parent):
+        make_directory(path)
+
+
 async def stage(plan: RestorePlan, state_dir: StateDir) -> StateDir:
     """Write the new state to a staging subdirectory and return it.
 
     Raises UnavailableError, or CorruptStateError if the rest of the backup is damaged.
     """
-    staging = StateDir(state_dir.root / "restoring")
+    staging = state_dir.staging
     try:
-        remove_tree(staging.root)  # left by an interrupted restore
-        for path in (staging.store.parent, staging.root_ca.parent):
-            path.mkdir(mode=PRIVATE_DIR, parents=True)
+        make_staging(state_dir)
         await _write_store(plan.takeover.store, staging)
         plan.certificates.save(staging)
         write_uploads(plan.uploads, ArtifactDirs(staging).uploads)
@@ -92,7 +100,7 @@ def install_staged(staging: StateDir, state_dir: StateDir) -> Path | None:
     _install_uploads(ArtifactDirs(staging).uploads, ArtifactDirs(state_dir).uploads)
     existing = state_dir.cluster_state_paths()
     archive = _move_aside(existing, state_dir) if existing else None
-    for path in (staging.root_ca.parent, staging.store.parent):
+    for path in (staging.store.parent, staging.root_ca.parent):
         target = state_dir.root / path.name
         if target.is_dir():
             target.rmdir()  # it is empty
@@ -105,7 +113,7 @@ def install_staged(staging: StateDir, state_dir: StateDir) -> Path | None:
 def _install_uploads(staged: Path, directory: Path) -> None:
     """Add the staged uploads to any existing ones, which the restored cluster may also need."""
     if staged.exists():
-        directory.mkdir(mode=PRIVATE_DIR, parents=True, exist_ok=True)
+        make_directory(directory)
         for path in list(staged.iterdir()):
             shutil.move(path, directory / path.name)  # the directory may be on its own disk
         fsync_path(directory)

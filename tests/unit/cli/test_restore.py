@@ -8,7 +8,10 @@ import pytest
 from click.testing import CliRunner, Result
 
 from swarmd.cli.restore import restore
-from swarmd.errors import ExitStatus
+from swarmd.config import NodeConfig
+from swarmd.errors import CannotBootError, ExitStatus
+from swarmd.node import Node
+from swarmd.node.foreign import refuse_unfinished_restore
 from swarmd.security import data_key, recovery_key
 from swarmd.security.backup_format import SecretKind
 from swarmd.security.certificates import NodeCertificates
@@ -204,3 +207,40 @@ def test_interrupted_restore_is_cleaned_up(state_dir: StateDir, file: Path) -> N
     assert ExitStatus.CLEAN == run(state_dir, file).exit_code
     assert not (state_dir.root / "restoring").exists()
     assert [] == find_inconsistencies(read_store(state_dir))
+
+
+class PowerCut(BaseException):
+    pass
+
+
+@pytest.mark.parametrize("renames", range(4))
+def test_node_never_starts_without_a_cluster_after_an_interruption(state_dir, file, renames):
+    assert ExitStatus.CLEAN == run(state_dir, file).exit_code
+    rename, done = Path.rename, []
+
+    def rename_until_cut(path, target):
+        if path.is_dir():
+            if len(done) == renames:
+                raise PowerCut
+            done.append(path)
+        return rename(path, target)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Path, "rename", rename_until_cut)
+        with pytest.raises(PowerCut):
+            run(state_dir, file, "--force")
+
+    async def start():
+        node = Node(NodeConfig(state_dir=state_dir.root))
+        await node.start()
+        await node.stop()
+
+    if renames:
+        with pytest.raises(CannotBootError, match="repeat `swarmd restore --force`"):
+            asyncio.run(start())
+    else:
+        refuse_unfinished_restore(state_dir)
+        assert [] == find_inconsistencies(read_store(state_dir))
+    next(state_dir.root.glob("before-restore-*")).rename(state_dir.root / "earlier")
+    assert ExitStatus.CLEAN == run(state_dir, file, "--force").exit_code
+    refuse_unfinished_restore(state_dir)
