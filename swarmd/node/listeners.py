@@ -31,6 +31,7 @@ from swarmd.rpc.sockets import (
     is_unavailable,
     remove_control,
 )
+from swarmd.system.forks import close_on_fork
 
 log = logs.get_logger(__name__)
 NONE: Final = "none"
@@ -150,15 +151,19 @@ class Listeners:
             details = logs.fields(reason=error)
             log.warning("the Engine API is unavailable to users with a role", extra=details)
         else:
+            close_on_fork(listener.fileno())
             self._sockets[listener] = path
             self.user_descriptors += (listener.fileno(),)
 
     def _open(self, address: str) -> dict[socket.socket, Path | None]:
         if address.startswith(TCP):
             check_tls(address, self._config.engine_api_tls)
-            return {bind_remote(address.removeprefix(TCP)): None}
-        path = Path(address.removeprefix("unix://"))
-        return {bind_control(path, self._config.control_group, _ENGINE_API): path}
+            listener, path = bind_remote(address.removeprefix(TCP)), None
+        else:
+            path = Path(address.removeprefix("unix://"))
+            listener = bind_control(path, self._config.control_group, _ENGINE_API)
+        close_on_fork(listener.fileno())
+        return {listener: path}
 
     def _close(self) -> None:
         for listener, path in self._sockets.items():

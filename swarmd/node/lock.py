@@ -22,6 +22,7 @@ from swarmd.concurrency import wait_event
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.state.state_dir import StateDir
 from swarmd.system.file_locks import try_lock
+from swarmd.system.forks import close_on_fork
 from swarmd.system.path_events import watch_path
 from swarmd.system.process_exits import has_exited
 
@@ -66,6 +67,7 @@ async def hold_lock(path: Path, clock: Clock, unless: asyncio.Event) -> AsyncIte
         msg = f"cannot open the lock of the state directory: {error}"
         raise CannotBootError(msg) from error
     try:
+        close_on_fork(descriptor)
         if await _acquire(descriptor, path, clock, unless):
             _write_pid(descriptor)
             yield descriptor

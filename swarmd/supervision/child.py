@@ -16,6 +16,7 @@ from swarmd.supervision.exits import wait_for_exit
 from swarmd.supervision.template import ForkedProcess, Template
 from swarmd.supervision.worker_restarts import Limits
 from swarmd.system import starvation
+from swarmd.system.forks import close_on_fork
 
 MessageHandler = Callable[[Up], None]
 ProcessHandle = ForkedProcess | subprocess.Popen[bytes]
@@ -86,6 +87,7 @@ class Process:
         stdin, down = os.pipe()
         up, status = os.pipe()
         try:
+            close_on_fork(down)
             inherited = (status, lock, *command.listeners, *command.user_listeners)
             env = worker_environment(
                 environment,

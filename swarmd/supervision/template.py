@@ -19,6 +19,7 @@ from swarmd import logs
 from swarmd.concurrency import first_of, wait_readable
 from swarmd.supervision.template_process import TemplateProcess, source_mtime, start
 from swarmd.system import starvation
+from swarmd.system.forks import close_on_fork
 from swarmd.system.libc import LIBC
 
 log = logs.get_logger(__name__)
@@ -115,6 +116,7 @@ class Template:
             self._stop_server()
         if self._server is None:
             self._server = start(self._environment)
+            close_on_fork(self._server.link.fileno())
         return self._server
 
     def _handle_failure(self, error: OSError) -> None:
