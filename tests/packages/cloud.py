@@ -8,11 +8,11 @@ public interface, which then has the default route and drops packets from privat
 import contextlib
 import subprocess
 import sys
-import tempfile
 import uuid
 from collections.abc import Iterator
 from pathlib import Path
 
+from tests.packages.layers import Layer
 from tests.packages.system import System, SystemdSystem
 
 CLIENT = "203.0.113.2"
@@ -35,6 +35,7 @@ class Cloud(contextlib.ExitStack):
         self._directory = directory
         self._power: dict[SystemdSystem, contextlib.ExitStack] = {}
         self._public: set[SystemdSystem] = set()
+        self._layers: dict[Path, Layer] = {}
 
     def start_network(self) -> None:
         tree = self._copy(self._image, "router")
@@ -83,10 +84,19 @@ class Cloud(contextlib.ExitStack):
         self._router.wait(f"curl {NAME_SERVER}:8000")
 
     def add_server(
-        self, name: str, address: str, image: Path | None = None, *, public: str = ""
+        self,
+        name: str,
+        address: str,
+        image: Path | None = None,
+        *,
+        public: str = "",
+        disk: str = "",
     ) -> SystemdSystem:
-        """Boot a server from the base image, or from a copy of another server's files."""
-        tree = self._copy(image or self._image, name)
+        """Boot a server from the base image, or from a copy of another server's files.
+
+        With a kind of `disk` from `power.KINDS`, a power cut loses its unsynced writes.
+        """
+        tree = self._copy(image or self._image, name, disk)
         settings = {
             "hostname": name,
             "hosts": f"127.0.0.1 localhost\n::1 localhost\n127.0.1.1 {name}",
@@ -151,9 +161,11 @@ class Cloud(contextlib.ExitStack):
         return {f"port{server.init.pid}": "lan", **public}
 
     def cut_power(self, server: SystemdSystem) -> None:
-        """Kill all of the server's processes. The page cache is shared, so it is not lost."""
-        _configure_links(self._router, *(f"link del {port}" for port in self._ports(server)))
-        self._power[server].close()
+        """Kill all of the server's processes. Without a `disk`, it keeps its unsynced writes."""
+        layer = self._layers.get(server.tree)
+        with layer.power_cut(server.cgroup) if layer else contextlib.nullcontext():
+            _configure_links(self._router, *(f"link del {port}" for port in self._ports(server)))
+            self._power[server].close()
 
     @contextlib.contextmanager
     def disconnected(self, server: SystemdSystem) -> Iterator[None]:
@@ -167,18 +179,15 @@ class Cloud(contextlib.ExitStack):
         self.cut_power(server)
         self._disks.pop(server.tree).close()
 
-    def _copy(self, image: Path, name: str) -> Path:
+    def _copy(self, image: Path, name: str, disk: str = "") -> Path:
         tree = self._directory / name
         if not self._layered:
             subprocess.run(["cp", "-a", image, tree], check=True)
             return tree
-        layer = Path(tempfile.mkdtemp(dir=self._directory))
-        for directory in (tree, layer / "upper", layer / "work"):
-            directory.mkdir(0o755, exist_ok=True)
-        options = f"lowerdir={image},upperdir={layer}/upper,workdir={layer}/work"
-        subprocess.run(["mount", "-t", "overlay", "-o", options, "overlay", tree], check=True)
+        layer = self._layers[tree] = Layer(image, tree, disk)
+        layer.mount()
         self._disks[tree] = self.enter_context(contextlib.ExitStack())
-        self._disks[tree].callback(subprocess.run, ["umount", "--lazy", tree], check=True)
+        self._disks[tree].callback(layer.unmount)
         return tree
 
 

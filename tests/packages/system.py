@@ -27,7 +27,7 @@ _JOIN_CGROUP = ("sh", "-ec", 'echo 0 >"$0/cgroup.procs"; exec "$@"')
 _POWER_OFF = signal.SIGRTMIN + 4
 _MOUNTS = """
     ip link set lo up
-    mount --bind "$1" "$1"
+    mount --rbind "$1" "$1"
     cd "$1"
     mount -t tmpfs -o mode=755 tmpfs dev
     cp -a /dev/{null,zero,full,random,urandom,tty,fd,stdin,stdout,stderr} dev
@@ -120,22 +120,22 @@ class SystemdSystem(System):
 
     def __enter__(self) -> Self:
         assert cgroup_mount(), "systemd requires cgroup v2"
-        self._cgroup = Path(tempfile.mkdtemp(prefix="debian-", dir=cgroup_mount()))
-        self._cgroup.chmod(0o755)
-        (self._cgroup / "init.scope").mkdir()
-        self._start(*_JOIN_CGROUP, self._cgroup)
+        self.cgroup = Path(tempfile.mkdtemp(prefix="debian-", dir=cgroup_mount()))
+        self.cgroup.chmod(0o755)
+        (self.cgroup / "init.scope").mkdir()
+        self._start(*_JOIN_CGROUP, self.cgroup)
         # A cgroup that contains a process cannot delegate controllers.
-        (self._cgroup / "init.scope/cgroup.procs").write_text(str(self._unshare.pid))
+        (self.cgroup / "init.scope/cgroup.procs").write_text(str(self._unshare.pid))
         os.write(self._unshare.stdin.fileno(), b"boot\n")
         return self
 
     def __exit__(self, *_: object) -> None:
         super().__exit__()
-        for directory, _, _ in os.walk(self._cgroup, topdown=False):
+        for directory, _, _ in os.walk(self.cgroup, topdown=False):
             Path(directory).rmdir()
 
     def _enter(self) -> list[str | Path]:
-        return [*_JOIN_CGROUP, self._cgroup / "init.scope", *super()._enter()]
+        return [*_JOIN_CGROUP, self.cgroup / "init.scope", *super()._enter()]
 
     def wait_for_boot(self) -> None:
         self.wait("systemctl is-active multi-user.target")

@@ -4,7 +4,6 @@ It has two disks, so that the node's syncs do not also save the user's files. Th
 inside the host, because the namespaces of other hosts would keep a copy of an outer mount.
 """
 
-import functools
 import os
 import shlex
 import shutil
@@ -16,7 +15,6 @@ from typing import Final
 import psutil
 
 from tests.support import cgroups, power
-from tests.support.cluster import wait
 from tests.support.unix_users import NAMES, as_user
 
 _NAMESPACES: Final = ("--net", "--mount", "--pid", "--cgroup")
@@ -39,7 +37,6 @@ exit
 """
 
 
-@functools.cache
 def unmet_requirement() -> str:
     """Return why this process cannot boot a host, if it cannot."""
     if reason := power.unmet_requirement():
@@ -123,12 +120,8 @@ class Host:
         self._init = psutil.Process(self._power.pid).children()[0].pid
 
     def cut_power(self) -> None:
-        """Like `power_off`, but lose the unsynced writes. No process sees the disks fail."""
-        (self._cgroup / "cgroup.freeze").write_text("1")
-        wait(lambda: "frozen 1" in (self._cgroup / "cgroup.events").read_text(), "a halt", 60)
-        for name, disk in self._disks.items():
-            disk.cut(self.path(name))
-        assert cgroups.kill([self._cgroup]), "requires cgroup.kill"
+        """Like `power_off`, but lose the unsynced writes."""
+        power.cut(self._cgroup, {self.path(name): disk for name, disk in self._disks.items()})
         self.power_off()
 
     def power_off(self) -> None:

@@ -1,19 +1,22 @@
 """Disks that lose their unsynced writes, as in a power cut.
 
-A disk is an image that its user mounts with `mount -o loop`. To cut the power, suspend the
-processes that use it, call `cut`, kill them, unmount it, and call `wait_until_released`.
+A disk is an image that its user mounts with `mount -o loop`. To cut the power, call `cut`,
+unmount the disk, and call `wait_until_released`.
 """
 
 import fcntl
+import functools
 import os
 import shutil
 import struct
 import subprocess
 import tempfile
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from tests.support import cgroups
 from tests.support.cluster import wait
 
 _SHUTDOWN: Final = 0x8004587D  # EXT4_IOC_SHUTDOWN and XFS_IOC_GOINGDOWN
@@ -44,7 +47,7 @@ class Disk:
             file.truncate(_IMAGE_BYTES)
         subprocess.run([f"mkfs.{KINDS[self.kind].file_system}", "-q", self.image], check=True)
 
-    def cut(self, mount_point: Path) -> None:
+    def stop(self, mount_point: Path) -> None:
         """Stop the file system. The same call would stop any other, so check which one it is."""
         descriptor = os.open(mount_point, os.O_RDONLY | os.O_DIRECTORY)
         try:
@@ -67,6 +70,16 @@ class Disk:
             return False
 
 
+def cut(cgroup: Path, disks: Mapping[Path, Disk]) -> None:
+    """Stop the disks at their mount points, and kill the processes. None of them sees an error."""
+    (cgroup / "cgroup.freeze").write_text("1")
+    wait(lambda: "frozen 1" in (cgroup / "cgroup.events").read_text(), "frozen processes", 60)
+    for mount_point, disk in disks.items():
+        disk.stop(mount_point)
+    assert cgroups.kill([cgroup]), "requires cgroup.kill"
+
+
+@functools.cache
 def unmet_requirement() -> str:
     """Return why this process cannot mount every kind of disk, if it cannot."""
     if os.geteuid():

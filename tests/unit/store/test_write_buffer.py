@@ -7,6 +7,7 @@ import shutil
 import pytest
 
 from swarmd import api
+from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.clock import SystemClock
 from swarmd.errors import ResourceExhaustedError
 from swarmd.security.encryption import RecordCipher
@@ -127,6 +128,15 @@ async def test_status_does_not_wait_for_a_stalled_disk(disk, service):
         await creation
     async with disk.store() as store:
         assert (1, 1) == (len(store.view().tasks), len(store.view().secrets))
+
+
+async def test_operation_waits_for_a_slow_disk(disk, service):
+    async with disk.store() as store:
+        disk.responds.clear()
+        await add(store, builders.task(service=service))
+        asyncio.get_running_loop().call_later(0.1, disk.responds.set)
+        await add(store, Deployment(id="stop"))
+        assert disk.responds.is_set()
 
 
 async def test_unsaved_changes_are_encrypted(disk, service):
