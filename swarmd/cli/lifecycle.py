@@ -31,6 +31,7 @@ from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir, supervisord_socket
 from swarmd.state.supervisord_files import relocated_conf
 from swarmd.supervision.exits import last_error
+from swarmd.system import node_sections
 from swarmd.system.process_exits import has_exited
 
 _POLL_SECONDS: Final = 0.05
@@ -48,6 +49,8 @@ class StartFailure:
     reason: str
     cannot_boot: bool = False
     stopped_by_user: bool = False
+    has_rival: bool = False
+    """Whether another node holds the state directory. It and its tasks must be left alone."""
 
 
 @contextlib.contextmanager
@@ -81,10 +84,13 @@ def start_node(
 ) -> None:
     """Save the options, start the node and wait until it is ready."""
     begin = time.monotonic()
-    managed = supervisord.socket_path == supervisord_socket(state_dir.root)
+    managed = supervisord.is_managed(state_dir)
     if managed:
         sv.write_conf(state_dir, saved)
     running = supervisord.is_responding()
+    sections = node_sections.find(state_dir.root) if managed and not running else []
+    for section in sections:
+        warn(f"{section} also runs this node: to keep only one supervisor, see `swarmd doctor`")
     unit = prepare_unit(state_dir) if managed else None
     if unit and unit.is_personal and running and unit.active_state in ("inactive", "failed"):
         unit = None  # It takes over after the next stop.
@@ -93,7 +99,7 @@ def start_node(
             sv.start_program(supervisord, state_dir)
         start_unit(unit, timeout)
         supervisord = sv.Supervisord(supervisord_socket(state_dir.root))
-        if not (unit.enabled or unit.is_personal):
+        if not (unit.enabled or unit.is_personal or sections):
             click.echo("To start swarmd at boot, run `systemctl enable swarmd`.", err=True)
     elif running:
         sv.start_program(supervisord, state_dir)
@@ -105,23 +111,31 @@ def start_node(
 
 
 def wait_ready(
-    supervisord: sv.Supervisord,
+    supervisord: sv.Supervisord | None,
     state_dir: StateDir,
     timeout: float,
     *,
     begin: float,
     old_version: str = "",
 ) -> None:
-    """Wait until the node is ready or locked, and print the result."""
+    """Wait until the node is ready or locked, and print the result.
+
+    `supervisord` is the one in which this command has started the node, if it has.
+    """
     with contextlib.closing(_Progress("starting swarmd")) as progress:
         while True:
             report = NodeReport.read(state_dir)
-            has_settled = report.ready or report.locked or report.is_blocked
-            if has_settled or time.monotonic() > begin + timeout:
+            is_done = report.has_settled and not (
+                supervisord and report.runs_outside(supervisord.pid())
+            )
+            if is_done or time.monotonic() > begin + timeout:
                 break
             progress.show(str(report.facts.get("reason") or "") if report.alive else "")
-            if failure := start_failure(supervisord, state_dir):
+            if supervisord and (failure := start_failure(supervisord, state_dir)):
                 _fail_start(supervisord, state_dir, failure)
+            if not (supervisord or report.alive):
+                reason = report.facts.get("reason") or "see `swarmd logs`"
+                raise click.ClickException(f"swarmd did not start: {reason}")
             time.sleep(_POLL_SECONDS)
     for warning in report.warnings:
         warn(warning)
@@ -153,7 +167,10 @@ def _fail_start(supervisord: sv.Supervisord, state_dir: StateDir, failure: Start
     if state_dir.tasks_db.exists() and not (failure.cannot_boot or failure.stopped_by_user):
         raise click.ClickException(f"{message}. supervisord retries until you run `swarmd stop`")
     supervisord.stop_program()
-    if not count_tasks(state_dir):
+    if failure.has_rival:
+        if supervisord.is_managed(state_dir) and not supervisord.tasks():
+            supervisord.call("supervisor.shutdown")
+    elif not count_tasks(state_dir):
         stop_supervisords(state_dir, time.monotonic() + _EXIT_SECONDS)
     raise click.ClickException(message)
 
@@ -163,12 +180,15 @@ def start_failure(supervisord: sv.Supervisord, state_dir: StateDir) -> StartFail
     try:
         info = supervisord.program()
     except UnavailableError:
-        return None
+        info = None
     if info is None or info["statename"] not in _EXITED_STATES or not info["start"]:
         return None
+    report = NodeReport.read(state_dir)
+    if report.runs_outside(supervisord.pid()):
+        return StartFailure(describe_rival(report), cannot_boot=True, has_rival=True)
     if info["statename"] == "STOPPED":
         return StartFailure("it was stopped by another command", stopped_by_user=True)
-    facts = NodeReport.read(state_dir).facts
+    facts = report.facts
     cannot_boot = info["exitstatus"] == ExitStatus.CANNOT_BOOT
     if facts.get("phase") == "stopped" and facts.get("started", 0) >= info["start"]:
         if not facts["reason"]:
@@ -177,6 +197,14 @@ def start_failure(supervisord: sv.Supervisord, state_dir: StateDir) -> StartFail
     logged = last_error("\n".join(read_log(state_dir)[-_TRACEBACK_LINES:]))
     cannot_boot = cannot_boot or logged.startswith("Error: ")  # an invalid option
     return StartFailure(logged.removeprefix("Error: ") or info["description"], cannot_boot)
+
+
+def describe_rival(report: NodeReport) -> str:
+    """Explain that the node was started in another way."""
+    return (
+        f"the node is already running (pid {report.pid}), started by {report.starter}. To replace"
+        " it, first run `swarmd stop`. To keep only one supervisor, see `swarmd doctor`"
+    )
 
 
 def shut_down(state_dir: StateDir, deadline: float) -> bool:

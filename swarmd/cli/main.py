@@ -70,6 +70,7 @@ class RootGroup(AliasedGroup):
 
             os.environ.update(supervised_options(os.environ))
         ctx.meta[__name__] = not args or args[0].startswith("-")
+        ctx.meta[node_selection.ARGUMENTS] = args[:] if ctx.meta[__name__] else args[1:]
         ctx.meta[SETTINGS_READER] = node_selection.read_settings
         return super().parse_args(ctx, args)
 

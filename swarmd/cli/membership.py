@@ -52,6 +52,8 @@ from swarmd.state.quorum_file import QuorumFile
 from swarmd.state.state_dir import StateDir
 from swarmd.supervision.environment import child_environment
 from swarmd.supervision.exits import last_error
+from swarmd.system import node_sections
+from swarmd.system.flushing import flush
 
 _CALL_SECONDS: Final = 25.0
 _POLL_SECONDS: Final = 0.2
@@ -96,7 +98,7 @@ def join(ctx: click.Context, /, force: bool, timeout: float, **values: Any) -> N
         settings = JoinSettings.from_config(config)
         saved = preflight.options_to_save(preflight.saved_options(state_dir) | environment(ctx))
         next_config = preflight.check_start(state_dir, saved, settings)
-        supervisord = sv.find_supervisord(state_dir, NodeReport.read(state_dir).facts)
+        supervisord = preflight.supervisord_for_start(state_dir)
         if member:
             _switch_cluster(next_config, member, timeout)
         else:
@@ -228,6 +230,8 @@ def leave(config: Path | None, state_dir: Path, force: bool, timeout: float) -> 
             "this host creates a new cluster at its next boot: to prevent that, run"
             f" `{unit.command} disable {UNIT.removesuffix('.service')}`"
         )
+    for section in node_sections.find(directory.root):
+        click.echo(f"to keep your supervisord from creating a new cluster, {section.removal}")
 
 
 def _check_holdings(state_dir: StateDir, member: Identity, *, force: bool) -> None:
@@ -330,6 +334,7 @@ def _leave(state_dir: StateDir, member: Identity | None, deadline: float, *, for
             shutil.rmtree(path)  # noqa: TID251 - the node's own files; errors must be raised
         else:
             path.unlink()
+    flush(state_dir.root)
     ArtifactDirs(state_dir).remove_artifacts()
     if member and (relay := pairs.socket_path(member.node_id)).is_socket():
         relay.unlink()

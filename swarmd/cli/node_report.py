@@ -9,6 +9,7 @@ from typing import Any, Final, Self
 
 from swarmd.state import mirror
 from swarmd.state.state_dir import StateDir
+from swarmd.system import proc_stat
 from swarmd.system.boot_ids import process_identity
 from swarmd.system.process_exits import has_exited
 
@@ -116,6 +117,11 @@ class NodeReport:
         return self.alive and bool(self.facts.get("ready"))
 
     @property
+    def has_settled(self) -> bool:
+        """Whether the node's start is over: it is ready, or waits for the operator."""
+        return self.ready or self.locked or self.is_blocked
+
+    @property
     def stopping(self) -> bool:
         """Whether the node is exiting and will soon release the state directory."""
         return self.alive and self.facts.get("phase") in ("stopping", "stopped")
@@ -124,6 +130,24 @@ class NodeReport:
     def pid(self) -> int:
         """The parent's PID, or 0 if it is not running."""
         return int(self.facts.get("pid", 0)) if self.alive else 0
+
+    def runs_outside(self, supervisord_pid: int) -> bool:
+        """Return whether a node is running that this supervisord has not started."""
+        if not (pid := self.pid):
+            return False
+        try:
+            while pid not in (0, supervisord_pid):  # Its command may be a wrapper.
+                pid = int(proc_stat.read(pid)[proc_stat.PARENT])
+        except OSError:  # /proc may hide another user's supervisord
+            return not has_exited(self.pid)
+        return not pid
+
+    @property
+    def starter(self) -> str:
+        """Describe what has started the running node."""
+        if url := self.facts.get("supervisord"):
+            return f"the supervisord at {url}"
+        return "a terminal or another program"
 
 
 def _is_copied(facts: dict[str, Any], state_dir: StateDir) -> bool:

@@ -17,6 +17,8 @@ from swarmd.ctl import daily, settings
 from swarmd.state.state_dir import StateDir
 
 Command = Callable[..., Any]
+ARGUMENTS: Final = "swarmd.arguments"
+"""The key in `Context.meta` of the arguments that follow the command's name."""
 _SELECTORS: Final = ("config", "state_dir")
 _SOCKET_VARIABLE: Final = "SWARMD_LISTEN_CONTROL_API"
 

@@ -394,6 +394,11 @@ def is_explicit(ctx: click.Context, name: str) -> bool:
     return ctx.get_parameter_source(name) in _EXPLICIT
 
 
+def not_overridden(ctx: click.Context, saved: Mapping[str, str]) -> dict[str, str]:
+    """Return the saved options that neither a flag nor a variable overrides."""
+    return {name: value for name, value in saved.items() if not is_explicit(ctx, option_name(name))}
+
+
 def option_name(variable: str) -> str:
     """Return the name of the option that a SWARMD_* variable sets."""
     return variable.removeprefix("SWARMD_").lower()

@@ -21,7 +21,8 @@ from swarmd.errors import CannotBootError, InvalidArgumentError
 from swarmd.node.listeners import TCP, check_tls
 from swarmd.rpc.sockets import bind_remote, bind_remote_api, split_host_port
 from swarmd.state import supervisords
-from swarmd.state.state_dir import MAX_SOCKET_PATH_BYTES, StateDir, supervisord_socket
+from swarmd.state.state_dir import MAX_SOCKET_PATH_BYTES, StateDir
+from swarmd.system import node_sections
 from swarmd.system.etcd_program import find_etcd
 
 _NOT_SAVED: Final = VARIABLES | {FORCE_NEW_CLUSTER, STATE_DIR}
@@ -96,18 +97,31 @@ def check_listeners(config: NodeConfig, report: NodeReport, *, manager: bool) ->
             raise click.ClickException(f"{reason}. Nothing was changed") from error
 
 
+def supervisord_for_start(state_dir: StateDir, verb: str = "start") -> sv.Supervisord:
+    """Return the supervisord that starts the node. Refuse one that swarmd cannot control."""
+    supervisord = sv.find_supervisord(state_dir, NodeReport.read(state_dir).facts)
+    if not (supervisord.is_managed(state_dir) or supervisord.is_responding()):
+        removals = "; ".join(section.removal for section in node_sections.find(state_dir.root))
+        raise click.ClickException(
+            "this node runs under your own supervisord, which has a password or no Unix socket:"
+            f" run `supervisorctl {verb} {supervisord.name.removeprefix('swarmd:')}`. To run the"
+            f" node without it, {removals}"
+        )
+    return supervisord
+
+
 def saved_options(state_dir: StateDir) -> dict[str, str]:
-    """Return the saved options, unless the operator's own supervisord configures the node."""
+    """Return the options that a start saves again: none under the operator's own supervisord."""
     return last_options(state_dir) if uses_saved_options(state_dir) else {}
 
 
 def uses_saved_options(state_dir: StateDir) -> bool:
     """Return False if the node runs under a supervisord that the operator configures."""
-    socket = sv.find_supervisord(state_dir, NodeReport.read(state_dir).facts).socket_path
-    if socket != supervisord_socket(state_dir.root):
+    supervisord = sv.find_supervisord(state_dir, NodeReport.read(state_dir).facts)
+    if not supervisord.is_managed(state_dir):
         return False
     unit = find_unit(state_dir)
-    return unit is None or unit.config.socket.resolve() == socket.resolve()
+    return unit is None or unit.config.socket.resolve() == supervisord.socket_path.resolve()
 
 
 def _check_accepts_options(state_dir: StateDir, saved: Mapping[str, str]) -> None:

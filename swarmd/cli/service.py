@@ -41,7 +41,6 @@ def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values:
     state_dir = StateDir(config.state_dir)
     explicit = environment(ctx)
     report = lifecycle.settled_report(state_dir, time.monotonic() + timeout)
-    supervisord = sv.find_supervisord(state_dir, report.facts)
     _warn_about_sources(ctx, state_dir)
     join = (
         None
@@ -63,13 +62,17 @@ def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values:
         return
     with lifecycle.report_errors():
         if report.alive:
-            lifecycle.wait_ready(supervisord, state_dir, timeout, begin=time.monotonic())
+            lifecycle.wait_ready(None, state_dir, timeout, begin=time.monotonic())
             return
         previous = {} if forget_options else preflight.saved_options(state_dir)
         if kept := previous.keys() - explicit.keys():
             click.echo(f"using saved options: {flags(kept)}", err=True)
         saved = preflight.options_to_save(previous | explicit)
         preflight.check_start(state_dir, saved, join)
+        if forget_options and not preflight.uses_saved_options(state_dir):
+            sv.write_conf(state_dir, {})
+            warn("cleared the saved options, but not those in the section of your supervisord")
+        supervisord = preflight.supervisord_for_start(state_dir)
         _prepare_state_dir(config, join)
         try:
             lifecycle.start_node(supervisord, state_dir, saved, timeout)
@@ -162,7 +165,7 @@ def restart(config: Path | None, state_dir: Path, timeout: float) -> None:
     """Restart the node with its saved options, without stopping its tasks."""
     directory = StateDir(state_dir)
     report = NodeReport.read(directory)
-    supervisord = sv.find_supervisord(directory, report.facts)
+    supervisord = preflight.supervisord_for_start(directory, "restart")
     with lifecycle.report_errors():
         has_node = locations.has_been_started(str(state_dir)) or find_unit(directory)
         if not supervisord.is_responding() and (report.alive or not has_node):
@@ -195,8 +198,7 @@ def _restart_error(report: NodeReport, state_dir: StateDir) -> str:
     if pid := supervisords.find_pid(state_dir.root):
         return sv.unreachable_message(pid, supervisord_socket(state_dir.root))
     if report.pid:
-        starter = report.facts.get("supervisord") or "a terminal or another program"
-        return f"swarmd (pid {report.pid}) was started by {starter}: restart it from there"
+        return f"swarmd (pid {report.pid}) was started by {report.starter}: restart it from there"
     return f"no supervisord runs swarmd for {state_dir.root}: run `swarmd start`"
 
 

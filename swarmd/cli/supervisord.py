@@ -6,7 +6,6 @@ is saved in the state directory, where `supervisorctl -c` can also use it.
 
 import configparser
 import contextlib
-import itertools
 import json
 import os
 import resource
@@ -48,6 +47,7 @@ from swarmd.state.state_dir import (
 )
 from swarmd.state.supervisords import UNIX, find_pid, is_own, own_sockets, sockets
 from swarmd.state.task_dirs import TaskDirs
+from swarmd.system import node_sections
 from swarmd.system.escaping import supervisor_value
 
 _BOOT_SECONDS: Final = 15.0
@@ -149,6 +149,17 @@ class Supervisord:
             return False
         return True
 
+    def is_managed(self, state_dir: StateDir) -> bool:
+        """Return whether this is the one that `swarmd start` or the unit creates for the node."""
+        return self.socket_path == supervisord_socket(state_dir.root)
+
+    def pid(self) -> int:
+        """Return the PID of supervisord, or 0 unless it responds."""
+        try:
+            return int(self.call("supervisor.getPID"))
+        except (UnavailableError, xmlrpc.client.Fault):
+            return 0
+
     def call(self, method: str, *arguments: Any) -> Any:
         """Call an XML-RPC method. An error in the method raises xmlrpc.client.Fault."""
         transport = SupervisorTransport(None, None, f"unix://{self.socket_path}")
@@ -220,25 +231,23 @@ class Supervisord:
         import psutil  # noqa: PLC0415 - rarely needed
 
         try:
-            command = psutil.Process(self.call("supervisor.getPID")).cmdline()
+            return node_sections.conf_argument(psutil.Process(self.pid()).cmdline())
         except psutil.Error:
             return None
-        next_argument = dict(itertools.pairwise(command))
-        path = next_argument.get("-c") or next_argument.get("--configuration")
-        return Path(path) if path else None
 
 
 def find_supervisord(state_dir: StateDir, facts: Mapping[str, Any]) -> Supervisord:
     """Return the supervisord that last ran swarmd, or else the one that `swarmd start` creates.
 
     `facts` is the node's report. It may name the operator's own supervisord, which also runs
-    unrelated programs.
+    unrelated programs. That one does not respond if it has a password or no Unix socket.
     """
     url, (default_socket, _) = str(facts.get("supervisord", "")), own_sockets(state_dir)
-    path = Path(url.removeprefix(UNIX))
-    if url.startswith(UNIX) and not is_own(state_dir, url):
-        external = Supervisord(path, str(facts.get("program") or PROGRAM))
-        if external.is_responding() and external.program():
+    if (url or facts.get("program")) and not is_own(state_dir, url):
+        external = Supervisord(Path(url.removeprefix(UNIX)), str(facts.get("program") or PROGRAM))
+        if external.is_responding():
+            return external if external.program() else Supervisord(default_socket)
+        if any(section.is_supervisord_running for section in node_sections.find(state_dir.root)):
             return external
     return Supervisord(default_socket)
 
@@ -352,7 +361,7 @@ def write_conf(state_dir: StateDir, variables: Mapping[str, str]) -> None:
 
 def start_program(supervisord: Supervisord, state_dir: StateDir) -> None:
     """Start swarmd under a running supervisord, with its current configuration file."""
-    if supervisord.socket_path != supervisord_socket(state_dir.root):
+    if not supervisord.is_managed(state_dir):
         supervisord.call("supervisor.startProcess", supervisord.name, False)
         return
     if supervisord_files.relocated_conf(state_dir.root):

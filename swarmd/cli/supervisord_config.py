@@ -1,19 +1,24 @@
 """`swarmd supervisord-config`: print a program section for an existing supervisord."""
 
 import configparser
+from pathlib import Path
 from typing import Any
 
 import click
 
 from swarmd.cli import supervisord as sv
-from swarmd.cli.last_options import FORCE_NEW_CLUSTER, PROGRAM
-from swarmd.cli.options import environment, node_config, node_options
+from swarmd.cli.last_options import FORCE_NEW_CLUSTER, PROGRAM, flags, last_options
+from swarmd.cli.options import environment, node_config, node_options, not_overridden
+from swarmd.cli.systemd import boot_entries
+from swarmd.command_line.warning import warn
 from swarmd.errors import UnavailableError
 from swarmd.state.state_dir import StateDir
+from swarmd.system.flushing import flush_user_files
 
 _HEADER = """\
 ; Runs a swarmd node. Save this file in supervisord's include directory, then run:
 ;     supervisorctl update
+; Only one supervisor should start the node: `swarmd doctor` names any other.
 ; The node's tasks run under a separate supervisord. Use `swarmd status` to list them.
 """
 
@@ -24,12 +29,14 @@ _HEADER = """\
 def supervisord_config(ctx: click.Context, /, **values: Any) -> None:
     """Print a [program:swarmd] section for an existing supervisord.
 
-    Accepts the options of `swarmd run`, and creates the log directory. Example:
+    The section has the node's saved options and the options given here, which are those of `swarmd
+    run`. The command also creates the log directory. Example:
 
     swarmd supervisord-config > /etc/supervisor/conf.d/swarmd.conf
     """
     state_dir = StateDir(node_config(values).state_dir)
-    variables = environment(ctx)
+    saved = not_overridden(ctx, last_options(state_dir))
+    variables = saved | environment(ctx)
     if "SWARMD_JOIN_TOKEN" in variables:
         raise click.UsageError("--join-token would be saved in the file: use --join-token-file")
     if FORCE_NEW_CLUSTER in variables:
@@ -48,3 +55,8 @@ def supervisord_config(ctx: click.Context, /, **values: Any) -> None:
     section = f"program:{PROGRAM}"
     lines = (f"{name}={value}" for name, value in conf.items(section))
     click.echo("\n".join([f"{_HEADER}[{section}]", *lines]))
+    flush_user_files([Path("/dev/stdout")])
+    if saved:
+        click.echo(f"using saved options: {flags(saved)}", err=True)
+    for name, removal in boot_entries(state_dir).items():
+        warn(f"{name} also starts this node at boot. To keep only your supervisord, {removal}")

@@ -9,13 +9,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
 
-from supervisor import datatypes
-
-from swarmd.cli.last_options import PROGRAM, STATE_DIR
+from swarmd.cli.last_options import PROGRAM
 from swarmd.errors import UnavailableError
 from swarmd.state.state_dir import StateDir, supervisord_socket
 from swarmd.state.supervisord_files import relocated_conf
-from swarmd.system import personal_unit
+from swarmd.system import boot_advice, node_sections, personal_unit
 from swarmd.system.units import show_unit, systemctl
 
 UNIT: Final = personal_unit.UNIT
@@ -41,19 +39,14 @@ class UnitConfig:
     @classmethod
     def read(cls, path: Path) -> Self:
         """Parse a supervisord.conf. Raise UnavailableError if it is missing or invalid."""
-        conf = configparser.RawConfigParser(inline_comment_prefixes=(";", "#"), strict=False)
         try:
-            text = path.read_text(encoding="utf-8-sig")
-            conf.read_string(text.replace("%(here)s", str(path.parent)))
+            conf = node_sections.parse(path)
             socket = Path(conf.get("unix_http_server", "file"))
-            environment = conf.get(f"program:{PROGRAM}", "environment", fallback="")
-            variables = datatypes.dict_of_key_value_pairs(environment)
+            section = dict(conf).get(f"program:{PROGRAM}")
+            root = node_sections.state_dir_of(section or {}, socket.parent)
         except (OSError, ValueError, configparser.Error) as error:
             raise UnavailableError(f"cannot read {path}: {error}") from error
-        command = conf.get(f"program:{PROGRAM}", "command", fallback="")
-        flag = re.search(r"\s(?:--state-dir|-d)[=\s]+[\"']?([^\s\"']+)", command)
-        root = flag[1] if flag else variables.get(STATE_DIR, socket.parent)
-        return cls(path, StateDir(Path(root)), socket)
+        return cls(path, StateDir(root), socket)
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +110,16 @@ def find_unit(state_dir: StateDir) -> Unit | None:
     if unit and unit.config.state_dir.root.resolve() == state_dir.root.resolve():
         return unit
     return _user_unit() if personal_unit.is_personal(state_dir.root) else None
+
+
+def boot_entries(state_dir: StateDir) -> dict[str, str]:
+    """Map each of swarmd's own ways that start the node at boot to the step that removes it."""
+    entries = {}
+    if (unit := find_unit(state_dir)) and unit.enabled:
+        entries[UNIT] = f"run `{unit.command} disable swarmd`"
+    if boot_advice.is_in_crontab(state_dir.root):
+        entries["your crontab"] = "delete the line with `swarmd start` in `crontab -e`"
+    return entries
 
 
 def prepare_unit(state_dir: StateDir) -> Unit | None:

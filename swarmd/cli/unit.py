@@ -29,7 +29,7 @@ from swarmd.cli import supervisord as sv
 from swarmd.cli.last_options import flags, last_options, supervised_options
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
-from swarmd.cli.systemd import UnitConfig, find_unit
+from swarmd.cli.systemd import UNIT, UnitConfig, find_unit
 from swarmd.cli.time_limits import NO_TIMEOUT
 from swarmd.command_line.warning import format_warning, warn
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
@@ -37,10 +37,12 @@ from swarmd.launcher import python_command
 from swarmd.state import supervisord_files, supervisords
 from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import StateDir
-from swarmd.system import cgroup_files
+from swarmd.system import cgroup_files, node_sections
+from swarmd.system.flushing import flush_user_files
 from swarmd.system.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
 from swarmd.system.process import MAX_OPEN_FILES
 from swarmd.system.process_exits import has_exited
+from swarmd.system.units import is_host_stopping
 
 _READY_SECONDS: Final = 60.0  # less than the unit's TimeoutStartSec
 _POLL_SECONDS: Final = 0.1
@@ -76,14 +78,14 @@ def start(executable: Path, configuration: Path) -> None:
         config = UnitConfig.read(configuration)
     except UnavailableError as error:
         _fail(str(error), retry=False)
+    flush_user_files([configuration], seconds=0)
     state_dir, supervisord = config.state_dir, sv.Supervisord(config.socket)
-    adopted = supervisord.is_responding()
-    if adopted:
-        pid = supervisord.call("supervisor.getPID")
+    pid, report = supervisord.pid(), NodeReport.read(state_dir)
+    if report.runs_outside(pid):
+        _fail(lifecycle.describe_rival(report), retry=False)
+    if adopted := bool(pid):
         click.echo(f"adopting supervisord (pid {pid}), which was started outside the unit")
         sv.start_program(supervisord, state_dir)
-    elif other := NodeReport.read(state_dir).pid:
-        _fail(f"a node (pid {other}) is running outside the unit: run `swarmd stop`", retry=False)
     else:
         pid = _spawn(executable, configuration, state_dir)
         supervisord = sv.Supervisord(config.socket)
@@ -96,7 +98,8 @@ def start(executable: Path, configuration: Path) -> None:
         notify(MAINPID=str(pid), READY="1", STATUS="run `swarmd status` for the node's state")
         return
     if not adopted:
-        _abort(supervisord, pid, state_dir)
+        # After a failed start, systemd skips ExecStop and sends SIGKILL.
+        _terminate(pid)
     if failure is not None:
         _fail(failure.reason, retry=_should_retry(failure, state_dir))
 
@@ -120,13 +123,23 @@ def resume(configuration: Path) -> None:
 @unit.command()
 @_CONFIGURATION
 def stop(configuration: Path) -> None:
-    """Stop the tasks and then the node. systemd stops supervisord afterwards."""
-    if not os.environ.get("MAINPID"):
+    """Stop the tasks and then the node. systemd stops supervisord afterwards.
+
+    A node that runs elsewhere stays up, and replaces the tasks that end with the unit.
+    """
+    if not (pid := int(os.environ.get("MAINPID") or 0)):
         return  # supervisord crashed, or exited after `swarmd stop`: containers keep running
     with lifecycle.report_errors():
         config = UnitConfig.read(configuration)
-        with _extending_timeout(sv.Supervisord(config.socket)):
-            lifecycle.shut_down(config.state_dir, time.monotonic() + NO_TIMEOUT)
+        state_dir, supervisord = config.state_dir, sv.Supervisord(config.socket)
+        if _has_node(config, pid) or is_host_stopping():
+            with _extending_timeout(supervisord):
+                lifecycle.shut_down(state_dir, time.monotonic() + NO_TIMEOUT)
+            return
+        if private := supervisords.find_pid(state_dir.supervisor):
+            with contextlib.suppress(OSError, KeyError):  # without cgroup v2
+                if UNIT in _cgroup(private).split("/"):  # systemd would send it SIGKILL
+                    _terminate(private)
 
 
 @unit.command()
@@ -136,6 +149,11 @@ def leave(state_dir: Path, **_: object) -> None:
     """Before swarmd is removed: stop the node, and start each supervisord that it has replaced."""
     from swarmd.ctl.supervisord import leaving  # noqa: PLC0415 - the unit's start must be quick
 
+    for section in node_sections.find_all():
+        warn(
+            f"your supervisord still runs swarmd: {section.removal}. Otherwise, it does not start"
+            f" once {section.state_dir} is deleted"
+        )
     directory = StateDir(state_dir)
     if not (stacks := leaving.find(directory)):
         return
@@ -201,8 +219,19 @@ def _adopt_private_supervisord(state_dir: StateDir) -> None:
     if pid := supervisords.find_pid(state_dir.supervisor):
         with contextlib.suppress(OSError, KeyError):  # without cgroup v2
             _, root = cgroup_files.mounts(_PROC)[cgroup_files.V2]
-            own = cgroup_files.of_process("self", _PROC)[cgroup_files.V2]
-            (root / own.lstrip("/") / "cgroup.procs").write_text(str(pid))
+            (root / _cgroup("self").lstrip("/") / "cgroup.procs").write_text(str(pid))
+
+
+def _cgroup(pid: int | str) -> str:
+    return cgroup_files.of_process(pid, _PROC)[cgroup_files.V2]
+
+
+def _has_node(config: UnitConfig, pid: int) -> bool:
+    """Return whether the node is the unit's. The operator's supervisord may be restarting it."""
+    if (report := NodeReport.read(config.state_dir)).pid:
+        return not report.runs_outside(pid)
+    last = sv.find_supervisord(config.state_dir, report.facts)
+    return last.is_managed(config.state_dir) or last.socket_path == config.socket
 
 
 def _wait_started(
@@ -214,7 +243,7 @@ def _wait_started(
         if has_exited(pid):
             return lifecycle.StartFailure("supervisord exited: see `journalctl -u swarmd`")
         report = NodeReport.read(state_dir)
-        if report.ready or report.locked or report.is_blocked or time.monotonic() > deadline:
+        if (report.has_settled and not report.runs_outside(pid)) or time.monotonic() > deadline:
             click.echo(f"swarmd is {report.summary}")
             for warning in report.warnings:
                 click.echo(format_warning(warning))
@@ -225,17 +254,13 @@ def _wait_started(
     return None
 
 
-def _abort(supervisord: sv.Supervisord, pid: int, state_dir: StateDir) -> None:
-    """Stop what was started. After a failed start, systemd skips ExecStop and sends SIGKILL."""
-    with _extending_timeout(supervisord):
-        deadline = time.monotonic() + NO_TIMEOUT
-        with contextlib.suppress(UnavailableError):
-            lifecycle.stop_node(state_dir, deadline, with_tasks=True)
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGTERM)
-        while not has_exited(pid):
-            extend_timeout()
-            time.sleep(_POLL_SECONDS)
+def _terminate(pid: int) -> None:
+    """Stop a supervisord, which first stops its own node and tasks, and no others."""
+    with contextlib.suppress(ProcessLookupError):
+        os.kill(pid, signal.SIGTERM)
+    while not has_exited(pid):
+        extend_timeout()
+        time.sleep(_POLL_SECONDS)
 
 
 def _should_retry(failure: lifecycle.StartFailure, state_dir: StateDir) -> bool:

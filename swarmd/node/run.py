@@ -1,6 +1,7 @@
 """Run a node as the main program, with signal handling and systemd notifications."""
 
 import asyncio
+import contextlib
 import os
 from collections.abc import Callable
 from typing import Final
@@ -14,6 +15,7 @@ from swarmd.node.node import Dependencies, Node
 from swarmd.node.signals import Request, RequestQueue, listen_for_signals, watch_supervisord
 from swarmd.system.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
 from swarmd.system.process import configure_process
+from swarmd.system.units import is_host_stopping
 
 log = logs.get_logger(__name__)
 READY_TIMEOUT_SECONDS: Final = 60.0  # below the TimeoutStartSec of deploy/swarmd.service
@@ -61,7 +63,12 @@ async def _handle_requests(
     requests: RequestQueue, node: Node, reload: Callable[[], NodeConfig]
 ) -> None:
     while True:
-        match await requests.next():
+        request = await requests.next()
+        with contextlib.suppress(RuntimeError):  # Out of threads: only the node stops.
+            # At a reboot, a process manager other than swarmd's unit sends only SIGTERM.
+            if request is Request.STOP and await asyncio.to_thread(is_host_stopping):
+                request = Request.SHUT_DOWN
+        match request:
             case Request.STOP:
                 log.info("stopping the node")
                 node.ask_to_stop()

@@ -20,6 +20,10 @@ def personal_warning() -> str:
     state_dir = Path(locations.personal().state_dir)
     if personal_unit.starts_at_boot() or is_in_crontab(state_dir):
         return ""
+    from swarmd.system import node_sections  # noqa: PLC0415 - loads supervisor
+
+    if node_sections.find(state_dir):
+        return ""
     return f"your programs will not return after a reboot, until you run:\n  {fix(state_dir)}"
 
 

@@ -5,9 +5,12 @@ import re
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Final
 
 from swarmd.errors import UnavailableError
 from swarmd.system.flushing import STALL_SECONDS, flush
+
+_STATE_SECONDS: Final = 5.0
 
 
 def systemctl(*arguments: str, timeout: float | None = None) -> str:
@@ -42,6 +45,15 @@ def flush_links(arguments: Sequence[str] = (), seconds: float = STALL_SECONDS) -
         directory = Path(os.path.expanduser(f"~{user}/.config/systemd/user"))  # noqa: PTH111
     links = (*directory.glob("*.wants"), *directory.glob("*.requires"))
     flush(directory, *links, seconds=seconds)
+
+
+def is_host_stopping() -> bool:
+    """Return whether systemd is shutting down or rebooting the host."""
+    try:
+        state = systemctl("show", "--property=SystemState", timeout=_STATE_SECONDS)
+    except (UnavailableError, subprocess.TimeoutExpired):
+        return False
+    return "SystemState=stopping" in state.splitlines()
 
 
 def show_unit(*arguments: str) -> dict[str, str]:

@@ -14,8 +14,6 @@ _CONF = """\
 [supervisord]
 logfile={root}/sv.log
 pidfile={root}/sv.pid
-[unix_http_server]
-file={root}/sv.sock
 [supervisorctl]
 serverurl=unix://{root}/sv.sock
 [rpcinterface:supervisor]
@@ -23,6 +21,7 @@ supervisor.rpcinterface_factory=supervisor.rpcinterface:make_main_rpcinterface
 [include]
 files={root}/swarmd.conf
 """
+_SOCKET = "[unix_http_server]\nfile={root}/sv.sock\n"
 _PLUGIN = """
 [rpcinterface:swarmd]
 supervisor.rpcinterface_factory=workers.agent.executors.supervisor.plugin:make_interface
@@ -42,7 +41,7 @@ METHODS = ("run", "library", "start", "unit", "supervisord", "plugin")
 """The last two are the operator's supervisord, without and with swarmd's plugin."""
 
 
-def start_under_supervisord(node, *, plugin=False):
+def start_under_supervisord(node, *, plugin=False, server=_SOCKET):
     """Start the node under the operator's supervisord, which may be running already."""
     root = node.root / ("plugin" if plugin else "plain")
     conf = root / "sv.conf"
@@ -53,7 +52,7 @@ def start_under_supervisord(node, *, plugin=False):
         snippet = node.swarmd("supervisord-config", *addresses, "--networks=off")
         assert snippet.returncode == 0, snippet.stderr
         (root / "swarmd.conf").write_text(snippet.stdout)
-        conf.write_text(_CONF.format(root=root) + (_PLUGIN if plugin else ""))
+        conf.write_text((_CONF + server).format(root=root) + (_PLUGIN if plugin else ""))
         command = ["supervisor.supervisord", "-c", str(conf)]
     node._run_command([sys.executable, "-m", *command]).check_returncode()
     node.wait_ready()

@@ -16,12 +16,13 @@ from swarmd.cli.doctor.findings import Finding, error, ok, skipped, warning
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.node_state import stall_error
 from swarmd.cli.preflight import uses_saved_options
-from swarmd.cli.systemd import UNIT, find_unit
+from swarmd.cli.systemd import UNIT, boot_entries, find_unit
 from swarmd.config import NodeConfig
+from swarmd.ctl.supervisord import predecessor
 from swarmd.errors import UnavailableError
 from swarmd.security.certificates import parse_chain, root_validity_error, validity_error
 from swarmd.state.state_dir import StateDir
-from swarmd.system import boot_advice, sandbox_support
+from swarmd.system import boot_advice, node_sections, sandbox_support
 from swarmd.system.distribution import install_hint, ntp_hint
 from swarmd.system.etcd_program import NoUsableEtcdError, find_etcd
 from swarmd.system.libc import LIBC
@@ -145,21 +146,41 @@ def check_certificate(config: NodeConfig) -> Iterator[Finding]:
 
 
 def check_boot(config: NodeConfig) -> Iterator[Finding]:
-    """Check that the node starts when the host boots."""
+    """Check that exactly one supervisor starts the node when the host boots."""
     state_dir = StateDir(config.state_dir)
-    unit = find_unit(state_dir)
-    if not uses_saved_options(state_dir) and not (unit and unit.enabled):
-        yield skipped("the node runs under your own supervisord")
-    elif unit and unit.enabled and not unit.main_pid and NodeReport.read(state_dir).alive:
+    unit, entries = find_unit(state_dir), boot_entries(state_dir)
+    sections = {
+        section: predecessor.find(section.conf)
+        for section in node_sections.find(state_dir.root)
+        if section.autostart
+    }
+    # Without a unit, a script may start a supervisord that is running now.
+    active = {
+        item: old for item, old in sections.items() if old and (old.is_enabled or not old.unit)
+    }
+    if active and len(active) + len(entries) > 1:
+        entries |= {str(section): f"{section.removal} and `swarmd start`" for section in active}
+        yield warning(
+            f"{' and '.join(entries)} compete to start this node at boot",
+            f"to keep only one, {'; or '.join(entries.values())}",
+        )
+    elif unit and unit.enabled and NodeReport.read(state_dir).runs_outside(unit.main_pid):
         stop = "swarmd stop --tasks" if unit.is_personal else "swarmd stop"
         yield warning(
-            f"the node runs outside {UNIT}, so a reboot stops its programs in no order",
+            f"the node runs outside {UNIT}, so a reboot may stop its programs in no order",
             f"run `{stop}`, and then `{unit.command} start swarmd`",
         )
-    elif unit and unit.enabled:
+    elif UNIT in entries:
         yield ok(f"{UNIT} is enabled")
-    elif boot_advice.is_in_crontab(config.state_dir):
+    elif entries:
         yield ok("your crontab starts this node at boot")
+    elif section := next((item for item in active if active[item].is_enabled), None):
+        yield ok(f"{active[section].unit} is enabled, and has {section}")
+    elif sections or not uses_saved_options(state_dir):
+        yield warning(
+            "the node belongs to your own supervisord, and no enabled unit starts it at boot",
+            "enable the unit of your supervisord, and set autostart=true in the node's section",
+        )
     elif unit:
         yield warning(f"{UNIT} is not enabled at boot", f"{unit.command} enable swarmd")
     else:
