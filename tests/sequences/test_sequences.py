@@ -18,7 +18,7 @@ SAMPLE = {
     "first-deploy; deploy-unhealthy web !power @started": "ext4-lost",
     "first-deploy; update db !manager @started; node-stop; node-run;"
     " rm shop !hangup @stopping": "xfs-lost",
-    "site-deploy queue !power @done": "xfs-empty",
+    "site-deploy queue !power @done; ctl-restart queue !power @stopping": "xfs-empty",
 }
 
 

@@ -32,7 +32,7 @@ class Adoption:
             return
         self.boot.mark_earlier_exit(task)
         has_ended = self.outages is not None and task.id in self.outages.missed_ends
-        if tasks.is_running(task) and not has_ended:
+        if tasks.is_running(task) and not (has_ended or self.boot.follows(task.status)):
             self.gates.adopt(task)
         self.reporter.update(task.id, task.status)
 
