@@ -153,6 +153,11 @@ def in_site(effect: Effect) -> Effect:
     return lambda world, args: effect(world, args) if "queue" in world.services else None
 
 
+def remove_site(world: World, args: Arguments) -> World | None:
+    """Require that no file is left from which the next deployment would add a program."""
+    return None if "mailer" in world.services else remove(world, args)
+
+
 def edit(world: World, args: Arguments) -> World | None:
     if not world.running(args.target):
         return None

@@ -186,6 +186,7 @@ OPERATIONS: Final = {
         *("queue", "started"),
         edit="write",
     ),
+    "site-rm": _site("swarmd rm {target}", effects.remove_site, "site", "stopping"),
     "ctl-add": _ctl("update", effects.create, "mailer", "started", edit="write"),
     "ctl-edit": _ctl("update", effects.edit, "queue", "stopping", edit="write"),
     "ctl-delete": _ctl("update", effects.remove, "mailer", "stopping", edit="delete"),
