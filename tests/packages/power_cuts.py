@@ -75,7 +75,7 @@ def test_installation_and_removal(cloud, add):
 
 def test_first_start_and_leave(cloud, add):
     server = add()
-    server.check(f"{START} --hostname first; swarmd start bot -- sleep 1d")
+    server.check(f"{START} --hostname first; swarmd start bot -- sh -c 'exec sleep 1d'")
     cut(cloud, server)
     assert server.task_pid().isdecimal()
     assert "first" in server.check("swarmctl node ls")
@@ -94,7 +94,7 @@ def test_files_that_the_node_has_applied(cloud, add, disk):
         mv /etc/swarmd/{{new,swarmd}}.toml
         swarmd restart
         echo COLOR=red >/srv/env
-        swarmd start bot --node-env-file /srv/env -- sleep 1d
+        swarmd start bot --node-env-file /srv/env -- sh -c 'exec sleep 1d'
     """)
     cut(cloud, server)
     assert "COLOR=red" in server.check(f"cat /proc/{server.task_pid()}/environ")
@@ -114,7 +114,8 @@ def test_move_from_supervisord_and_back(cloud, add):
 
 def test_worker_serves_its_ports_without_a_manager(cloud, add):
     manager, worker = add(), add()
-    token = manager.check(f"{START} >/dev/null 2>&1; swarmctl cluster join-token -q worker")
+    manager.check(START)
+    token = manager.check("swarmctl cluster join-token -q worker")
     worker.check(
         f"{START} --join-addr 10.0.0.1:4242 --join-token {token}; echo up >/srv/index.html"
     )

@@ -10,6 +10,7 @@ from typing import Self
 
 import psutil
 
+from tests.support.cluster import wait
 from tests.support.debian import Shell
 from workers.agent.executors.supervisor.isolation import cgroup_mount
 
@@ -131,6 +132,8 @@ class SystemdSystem(System):
 
     def __exit__(self, *_: object) -> None:
         super().__exit__()
+        events = self.cgroup / "cgroup.events"  # In a power cut, unshare may end first.
+        wait(lambda: "populated 0" in events.read_text(), "the end of the system's processes")
         for directory, _, _ in os.walk(self.cgroup, topdown=False):
             Path(directory).rmdir()
 
