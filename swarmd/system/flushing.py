@@ -11,8 +11,6 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
-from swarmd.system.libc import LIBC
-
 STALL_SECONDS: Final = 5.0
 """The duration of a write after which its disk no longer counts as working."""
 
@@ -33,6 +31,8 @@ def flush_user_files(paths: Iterable[Path], seconds: float = STALL_SECONDS) -> N
 
 def flush_file_system(path: Path) -> None:
     """Sync the whole file system of a path, however long that takes."""
+    from swarmd.system.libc import LIBC  # noqa: PLC0415 - swarmctl also runs without Linux
+
     _run(LIBC.syncfs, [path], None)
 
 
