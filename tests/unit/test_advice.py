@@ -38,8 +38,10 @@ RUN_ELSEWHERE = {
     "swarmd deploy": "integration/supervisorctl/test_access.py",
     "swarmd deploy --env-file": "integration/supervisorctl/test_endpoint.py",
     "swarmd exec": "integration/services/test_exec.py",
+    "swarmd import": "interop/migration/test_guide.py",
     "swarmd join --join-token-file": "packages/node_add.py",
     "swarmd restore": "faults/test_backup.py",
+    "swarmd restore --force": "unit/cli/test_restore.py",
     "swarmd start --force-new-cluster": "faults/test_three_managers.py",
     "swarmd start --join-addr --join-token-file": "integration/cluster/test_joining.py",
 }

@@ -23,8 +23,10 @@ from swarmd import api
 from swarmd.api import labels, supervisor_programs, tasks
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.ctl.supervisord.settings import EndpointSettings
+from swarmd.state.state_dir import StateDir
 from swarmd.store import by
 from swarmd.supervisor_endpoint.cluster import Cluster as EndpointCluster
+from swarmd.supervisor_endpoint.confinement import Confinement
 from swarmd.supervisor_endpoint.daemon import Daemon
 from swarmd.system.supervisor_loop import run_loop
 from tests.support import builders
@@ -175,11 +177,13 @@ def test_restart_in_the_endpoint(tmp_path):
             owner=getpass.getuser(),
             variables={},
             inherited=[],
+            daemon={"logfile": "supervisord.log", "pidfile": "supervisord.pid"},
         )
         cluster, programs = EndpointCluster(settings), [program(number) for number in range(size)]
         cluster._loop.close()  # its thread is not needed
         cluster.as_node = lambda function: function()
-        daemon = Daemon(one_pass_options(), settings, {}, cluster)
+        confinement = Confinement(settings, StateDir(tmp_path), None)
+        daemon = Daemon(one_pass_options(), settings, {}, cluster, confinement)
         cluster._replace(*zip(*programs, strict=True))
         daemon.runforever()
         service, _ = programs[0]
