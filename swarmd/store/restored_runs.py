@@ -1,4 +1,4 @@
-"""Keep a restored cluster from repeating the runs of jobs.
+"""Keep a restored cluster from repeating the runs of jobs and manual scripts.
 
 The old cluster may have finished any run that was active or queued in the backup, and any that has
 become due since. All of these are skipped. Later runs cannot have happened, so one that becomes due
@@ -14,7 +14,7 @@ from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.api.jobs import runs, schedules
 from swarmd.api.jobs.schedules import Missed
-from swarmd.api.lifecycle import stopping
+from swarmd.api.lifecycle import stopping, task_restarts
 from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
 
@@ -24,7 +24,8 @@ _UNKNOWN: Final = "outcome unknown: the cluster was restored from a backup"
 def skip(service: api.Service, own: Sequence[api.Task], now: float) -> Iterator[tuple[str, Any]]:
     """Skip a service's runs in place, and yield each changed object with its kind."""
     is_job = runs.has_schedule(service)
-    if not (is_job or schedules.is_for_swarm_cronjob(service)):
+    is_script = task_restarts.is_manual_script(service)
+    if not (is_job or is_script or schedules.is_for_swarm_cronjob(service)):
         return
     unfinished = [task for task in own if tasks.is_wanted_job(task) and not tasks.is_terminal(task)]
     for task in unfinished:
@@ -32,6 +33,8 @@ def skip(service: api.Service, own: Sequence[api.Task], now: float) -> Iterator[
         if not is_job:  # Its slot would be filled again after any other end.
             task.status.state, task.status.message = api.TaskState.COMPLETE, _UNKNOWN
         yield "task", task
+    if is_script:
+        return
     is_active = runs.is_running(service) if is_job else bool(unfinished)
     skipped_until = _find_skipped_until(service, now)
     if is_job and runs.is_running(service):

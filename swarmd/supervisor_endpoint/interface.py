@@ -106,6 +106,7 @@ class Interface(Original):  # type: ignore[misc]
         if process.state == Code.STOPPING:
             raise RPCError(Faults.ABNORMAL_TERMINATION, name)
         unfinished.discard([task_id])
+        process.reopenlogs()
         change = self.supervisord.request(operations.start, process)
         return _deferred(_started(change, process, name, process.starts + bool(wait)))
 

@@ -184,7 +184,7 @@ class Process(Subprocess):  # type: ignore[misc]
             raise OSError(errno.EPIPE, str(error)) from error
 
     def reopenlogs(self) -> None:
-        """Create the files that were rotated, which the node does only at the next output."""
+        """Create missing files now, with supervisord's mode. The node would use its own."""
         for path in set(self.member.logs.values()):
             log_files.create_file(path, find_user(self.member.container.user).uid)
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import supervisor_programs, tasks
-from swarmd.api.lifecycle import stopping
+from swarmd.api.lifecycle import stopping, task_restarts
 from swarmd.api.settings import options
 from swarmd.ctl.supervisord import operations
 from swarmd.errors import SwarmError
@@ -28,6 +28,7 @@ def start(daemon: Daemon, *, keeps_names: bool) -> str:
 
     With `keeps_names`, a process that was stopped or started by name stays that way.
     """
+    _create_logs(daemon)
     if not daemon.cluster.has_manager:
         return _NO_MANAGER
     chosen = dict(_list_choices(daemon)) if keeps_names else {}
@@ -54,11 +55,16 @@ def start(daemon: Daemon, *, keeps_names: bool) -> str:
     return note
 
 
+def _create_logs(daemon: Daemon) -> None:
+    for process in daemon.programs():
+        process.reopenlogs()
+
+
 def _list_choices(daemon: Daemon) -> Iterator[tuple[tuple[str, int], bool]]:
     """Yield each process that was stopped or started by name, and whether it runs."""
     for process in daemon.programs():
         if not _has_autostart(process):
-            if process.is_wanted:
+            if process.is_wanted and not task_restarts.is_manual_script(process.service):
                 yield _key(process), True
         elif stopping.is_off(process.service.spec) or (
             tasks.is_stopped_replica(task := process.view.task)

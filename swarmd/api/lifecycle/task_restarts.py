@@ -8,7 +8,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import conditions, defaults, tasks, times
+from swarmd.api import conditions, defaults, supervisor_programs, tasks, times
 from swarmd.api.runtime import images
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
@@ -44,6 +44,22 @@ def should_restart(task: api.Task, attempts: int) -> bool:
         return False
     max_attempts = task.spec.restart.max_attempts
     return max_attempts == 0 or attempts < max_attempts
+
+
+def runs_once(service: api.Service) -> bool:
+    return defaults.restart_condition(service.spec.task) == _Condition.NONE
+
+
+def is_manual_script(service: api.Service) -> bool:
+    """Return whether a program of a supervisord.conf has neither `autostart` nor `autorestart`.
+
+    It runs only on request: no deployment, boot or restore repeats it.
+    """
+    return (
+        supervisor_programs.identify(service.spec.annotations) is not None
+        and not options.of_service(service.spec).run_at_boot
+        and runs_once(service)
+    )
 
 
 def record_uptime(task: api.Task, status: api.TaskStatus) -> None:

@@ -2,6 +2,7 @@
 
 import os
 import signal
+from pathlib import Path
 
 import psutil
 import pytest
@@ -129,6 +130,37 @@ def test_boot_applies_the_files_and_keeps_choices_by_name(site):
     boot(site)
     site.wait(web="RUNNING", new="RUNNING", manual="RUNNING", paused="STOPPED")
     wait(lambda: "typo.conf:1" in site.shell.run("status"), "the warning")
+
+
+@pytest.mark.parametrize("is_clean", [False, True])
+def test_boot_does_not_repeat_an_interrupted_script(site, is_clean):
+    runs = "command=sh -c 'echo run >>DIR/runs; exec sleep 1000'\n"
+    site.programs(billing=f"{runs}autostart=false\nautorestart=false\npriority=1", web=SLEEP)
+    site.deploy()
+    site.ctl("start billing")
+    if is_clean:
+        site.node.swarmd("stop", "--tasks").check_returncode()
+    boot(site)
+    site.wait(web="RUNNING", billing="STOPPED")
+    assert site.read("runs") == "run\n"
+    site.ctl("start billing")
+    assert site.read("runs") == "run\nrun\n"
+
+
+@pytest.mark.parametrize("command", ["start web", "reload"])
+def test_deleted_logs_return_with_their_mode(site, command):
+    site.edit("[supervisord]\n", "[supervisord]\numask=027\n")
+    site.programs(web=f"{SLEEP}stdout_logfile=DIR/web.log")
+    site.deploy()
+    site.ctl("stop web")
+    info = site.call("getProcessInfo", "web")
+    logs = [Path(info[f"{stream}_logfile"]) for stream in ("stdout", "stderr")]
+    modes = [path.stat().st_mode & 0o777 for path in logs]
+    for path in logs:
+        path.unlink()
+    site.ctl(command)
+    site.wait(web="RUNNING")
+    assert [path.stat().st_mode & 0o777 for path in logs] == modes == [0o640, 0o600]
 
 
 def test_boot_starts_the_programs_of_an_unfinished_restart(site):

@@ -5,13 +5,14 @@ from typing import Any
 import pytest
 
 from swarmd import api
-from swarmd.api import labels, tasks, times
+from swarmd.api import labels, supervisor_programs, tasks, times
 from swarmd.api.jobs import runs, schedules
 from swarmd.api.protos.node_loss_pb2 import Lease
 from swarmd.errors import CorruptStateError
 from swarmd.store import Row, Snapshot
 from swarmd.store.takeover import VERSION_GAP, Host, Takeover, take_over
 from tests.support import builders
+from workers.manager.orchestrators.replica_restarts import restart_policy
 
 NOW = 1_800_000_000.0
 MANAGER, WORKER = api.NodeRole.MANAGER, api.NodeRole.WORKER
@@ -199,3 +200,18 @@ def test_global_job_is_done_only_on_the_host_that_has_run_it(is_same_host):
     result = take_over(snapshot, "own", NOW, "the file", Host(old.id if is_same_host else ""))
 
     assert get_objects(result, api.Task)[task.id].node_id == ("own" if is_same_host else old.id)
+
+
+@pytest.mark.parametrize("condition", [api.RestartPolicy.NONE, api.RestartPolicy.ANY])
+def test_manual_script_that_was_running_is_not_repeated(condition):
+    old, script = manager("old"), builders.service()
+    identity = supervisor_programs.Identity("billing", "billing", "billing", 999, 999, 3, "")
+    script.spec.annotations.labels[supervisor_programs.LABEL] = identity.encode()
+    script.spec.task.restart.condition = condition
+    task = builders.task(script, state=State.RUNNING, node_id=old.id)
+
+    result = restore(builders.cluster(), old, script, task)
+
+    ended = get_objects(result, api.Task)[task.id]
+    assert restart_policy.should_restart(ended, [ended]) == (condition == api.RestartPolicy.ANY)
+    assert result.skipped == []

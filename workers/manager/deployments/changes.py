@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.api.jobs import runs
 from swarmd.api.jobs.schedules import Overlap
-from swarmd.api.lifecycle import dependencies, manual_changes, stopping, switching
+from swarmd.api.lifecycle import dependencies, manual_changes, stopping, switching, task_restarts
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory
 from swarmd.api.releases import canaries, revisions
@@ -225,7 +225,7 @@ def needs_retry(tx: ReadTx, service: api.Service, now: float) -> bool:
     """Return whether the service would fail again at once, unless its tasks are replaced."""
     if canaries.is_active(service) or stopping.is_stopped(service.spec):
         return False
-    if dependencies.is_restored(service) or manual_starts.is_manual_script(service):
+    if dependencies.is_restored(service) or task_restarts.is_manual_script(service):
         return False
     if services.update_paused(service) and unfinished_updates.is_unfinished(tx, service, now):
         return not _has_recovered_from_restart(tx, service, now)

@@ -4,8 +4,8 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, services, supervisor_programs, tasks
-from swarmd.api.lifecycle import breakers, dependencies, stopping
+from swarmd.api import defaults, services, tasks
+from swarmd.api.lifecycle import breakers, dependencies, stopping, task_restarts
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
@@ -55,27 +55,14 @@ def find_failed(tx: ReadTx, service: api.Service) -> list[api.Task]:
     ]
 
 
-def is_manual_script(service: api.Service) -> bool:
-    """Return whether a program of a supervisord.conf has neither `autostart` nor `autorestart`."""
-    return (
-        supervisor_programs.identify(service.spec.annotations) is not None
-        and not last_runs.runs_at_boot(service)
-        and _runs_once(service)
-    )
-
-
 def is_finished_script(tx: ReadTx, service: api.Service) -> bool:
     """Return whether a service that runs once has done so, and should not run again unasked."""
-    down = find_down(tx, service) if _runs_once(service) else []
+    down = find_down(tx, service) if task_restarts.runs_once(service) else []
     if not down or any(map(tasks.is_wanted, tx.tasks.find(by.service(service.id)))):
         return False
-    return is_manual_script(service) or all(
+    return task_restarts.is_manual_script(service) or all(
         task.status.state == api.TaskState.COMPLETE for task in down
     )
-
-
-def _runs_once(service: api.Service) -> bool:
-    return defaults.restart_condition(service.spec.task) == api.RestartPolicy.NONE
 
 
 def stays_exited(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
