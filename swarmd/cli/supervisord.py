@@ -243,13 +243,21 @@ def find_supervisord(state_dir: StateDir, facts: Mapping[str, Any]) -> Superviso
     unrelated programs. That one does not respond if it has a password or no Unix socket.
     """
     url, (default_socket, _) = str(facts.get("supervisord", "")), own_sockets(state_dir)
-    if (url or facts.get("program")) and not is_own(state_dir, url):
-        external = Supervisord(Path(url.removeprefix(UNIX)), str(facts.get("program") or PROGRAM))
+    program = str(facts.get("program") or "")
+    if facts and not (url or program):  # A run in the foreground has replaced the report.
+        for section in _running_sections(state_dir):
+            url, program = UNIX + section.socket, section.name.removeprefix("program:")
+    if (url or program) and not is_own(state_dir, url):
+        external = Supervisord(Path(url.removeprefix(UNIX)), program or PROGRAM)
         if external.is_responding():
             return external if external.program() else Supervisord(default_socket)
-        if any(section.is_supervisord_running for section in node_sections.find(state_dir.root)):
+        if _running_sections(state_dir):
             return external
     return Supervisord(default_socket)
+
+
+def _running_sections(state_dir: StateDir) -> list[node_sections.Section]:
+    return [item for item in node_sections.find(state_dir.root) if item.is_supervisord_running]
 
 
 def supervisords(state_dir: StateDir) -> Iterator[Supervisord]:

@@ -9,8 +9,9 @@ import click
 from swarmd.cli import supervisord as sv
 from swarmd.cli.last_options import FORCE_NEW_CLUSTER, PROGRAM, flags, last_options
 from swarmd.cli.options import environment, node_config, node_options, not_overridden
-from swarmd.cli.systemd import boot_entries
+from swarmd.cli.systemd import OBSTACLE_FIX, boot_entries, describe_obstacles
 from swarmd.command_line.warning import warn
+from swarmd.ctl.supervisord import leaving, predecessor
 from swarmd.errors import UnavailableError
 from swarmd.state.state_dir import StateDir
 from swarmd.system.flushing import flush_user_files
@@ -58,5 +59,16 @@ def supervisord_config(ctx: click.Context, /, **values: Any) -> None:
     flush_user_files([Path("/dev/stdout")])
     if saved:
         click.echo(f"using saved options: {flags(saved)}", err=True)
+    _warn_about_host(state_dir)
+
+
+def _warn_about_host(state_dir: StateDir) -> None:
     for name, removal in boot_entries(state_dir).items():
         warn(f"{name} also starts this node at boot. To keep only your supervisord, {removal}")
+    for moved, _ in leaving.find(state_dir):
+        warn(
+            f"{moved.file} is deployed as a stack, so it cannot run the node. To use that file,"
+            f" first run `swarmd rollback --to supervisord {moved.stack}`"
+        )
+    for obstacles in filter(None, map(describe_obstacles, predecessor.UNITS)):
+        warn(f"{obstacles}: {OBSTACLE_FIX}")

@@ -19,6 +19,14 @@ from swarmd.system.units import show_unit, systemctl
 UNIT: Final = personal_unit.UNIT
 _USER_MANAGER_SECONDS: Final = 5.0
 _POLL_SECONDS: Final = 0.2
+_OBSTACLES: Final = (
+    "PrivateNetwork",
+    "PrivateUsers",
+    "ProtectControlGroups",
+    "ProtectKernelTunables",
+    "RestrictNamespaces",
+)
+OBSTACLE_FIX: Final = f"remove those settings and reboot, or run the node under {UNIT}"
 _PROPERTIES: Final = "ActiveState,UnitFileState,MainPID,NotifyAccess,StatusText,ExecStart"
 
 
@@ -120,6 +128,21 @@ def boot_entries(state_dir: StateDir) -> dict[str, str]:
     if boot_advice.is_in_crontab(state_dir.root):
         entries["your crontab"] = "delete the line with `swarmd start` in `crontab -e`"
     return entries
+
+
+def describe_obstacles(unit: str) -> str:
+    """Name the settings of a supervisord's unit that would impair a node in it, or return ""."""
+    properties = show_unit("--", unit)
+    names = [name for name in _OBSTACLES if properties.get(name, "no") != "no"]
+    allowed = properties.get("CapabilityBoundingSet")
+    if allowed is not None and not {"cap_net_admin", "cap_sys_admin"} <= set(allowed.split()):
+        names.append("CapabilityBoundingSet")
+    if not names:
+        return ""
+    return (
+        f"{unit} has {', '.join(f'{name}=' for name in names)}, which can break a node's networks,"
+        " proxy, sandboxes and resource limits"
+    )
 
 
 def prepare_unit(state_dir: StateDir) -> Unit | None:

@@ -31,6 +31,8 @@ class Section(NamedTuple):
     autostart: bool
     conf: Path
     """The main configuration file of its supervisord."""
+    socket: str
+    """The Unix socket of its supervisord, or ""."""
     is_supervisord_running: bool
 
     def __str__(self) -> str:
@@ -62,7 +64,7 @@ def find_all() -> Iterator[Section]:
                         root = state_dir_of(keys, locations.default().state_dir)
                         autostart = datatypes.boolean(keys.get("autostart", "true"))
                         if not _is_same(socket, supervisord_socket(root)):  # swarmd's own
-                            yield Section(name, file, root, autostart, conf, is_running)
+                            yield Section(name, file, root, autostart, conf, socket, is_running)
 
 
 def parse(path: Path) -> configparser.RawConfigParser:

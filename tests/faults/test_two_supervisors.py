@@ -158,6 +158,16 @@ def test_start_refuses_to_replace_a_supervisord_that_it_cannot_control(host, ser
     assert supervisord.is_running()
 
 
+def test_start_returns_to_the_operators_supervisord_after_a_foreground_run(host):
+    host.begin("supervisord")
+    host.end()
+    host._spawn([host.argv()[0], "run", f"-d{host.state_dir}"])
+    host.wait_ready()
+    host.succeed("stop")
+    assert "warning" not in host.succeed("start").stderr.lower()
+    assert supervisorctl(host, "pid", "swarmd") == f"{host.pid}\n"
+
+
 def test_run_and_the_section_have_the_saved_options(host):
     host.succeed("start", f"--config={host.settings}", "--hostname=saved", "--label=from=saved")
     host.succeed("stop", "--tasks")

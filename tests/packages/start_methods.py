@@ -93,6 +93,35 @@ def winner(server):
     return server.check("ps -o unit= $(cat /var/lib/swarmd/swarmd.lock)")
 
 
+def test_node_leaves_a_hardened_supervisord(cloud):
+    server = cloud.add_server("hardened", "10.0.0.3")
+    server.check("apt update; apt install supervisor /srv/dist/swarmd_*.deb")
+    drop_in = server.tree / "etc/systemd/system/supervisor.service.d/hardening.conf"
+    drop_in.parent.mkdir()
+    drop_in.write_text("[Service]\nNoNewPrivileges=yes\n")
+    server.check("systemctl daemon-reload; systemctl restart supervisor; swarmd start")
+    server.check("swarmd deploy /etc/supervisor/supervisord.conf")
+    advice = "swarmd rollback --to supervisord supervisor"
+    assert f"`{advice}`" in server.check("swarmd supervisord-config")
+    server.check(f"{advice}; systemctl disable swarmd; swarmd stop --tasks")
+    assert "warning" not in server.check(f"swarmd supervisord-config >{SECTION}")
+    server.check("supervisorctl update; swarmd start; swarmd start bot -- sleep 7000")
+    privileges = "grep NoNewPrivs /proc/$(pgrep -x sleep)/status | cut -f2"
+    assert server.check(privileges) == "1"
+
+    drop_in.write_text("[Service]\nProtectKernelTunables=yes\nCapabilityBoundingSet=CAP_KILL\n")
+    server.check("systemctl daemon-reload")
+    for command in ("supervisord-config", "doctor"):
+        output = " ".join(server.run(f"swarmd {command}")[1].split())
+        assert "has ProtectKernelTunables=, CapabilityBoundingSet=," in output
+
+    server.check(f"swarmd stop --tasks; rm {SECTION}; supervisorctl update")
+    server.check("systemctl enable --now swarmd")
+    server.wait("swarmd status --check bot", 60)
+    assert server.check(privileges) == "0"
+    assert server.check("ps -o unit= $(pgrep -x sleep)") == "swarmd.service"
+
+
 def test_programs_return_with_two_supervisors(cloud):
     server = cloud.add_server("both", "10.0.0.2")
     server.check("apt update; apt install supervisor redis-server gunicorn /srv/dist/swarmd_*.deb")

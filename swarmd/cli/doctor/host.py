@@ -16,7 +16,7 @@ from swarmd.cli.doctor.findings import Finding, error, ok, skipped, warning
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.node_state import stall_error
 from swarmd.cli.preflight import uses_saved_options
-from swarmd.cli.systemd import UNIT, boot_entries, find_unit
+from swarmd.cli.systemd import OBSTACLE_FIX, UNIT, boot_entries, describe_obstacles, find_unit
 from swarmd.config import NodeConfig
 from swarmd.ctl.supervisord import predecessor
 from swarmd.errors import UnavailableError
@@ -175,7 +175,10 @@ def check_boot(config: NodeConfig) -> Iterator[Finding]:
     elif entries:
         yield ok("your crontab starts this node at boot")
     elif section := next((item for item in active if active[item].is_enabled), None):
-        yield ok(f"{active[section].unit} is enabled, and has {section}")
+        if obstacles := describe_obstacles(active[section].unit):
+            yield warning(obstacles, OBSTACLE_FIX)
+        else:
+            yield ok(f"{active[section].unit} is enabled, and has {section}")
     elif sections or not uses_saved_options(state_dir):
         yield warning(
             "the node belongs to your own supervisord, and no enabled unit starts it at boot",

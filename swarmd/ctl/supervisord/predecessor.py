@@ -15,7 +15,7 @@ import psutil
 from swarmd.errors import FailedPreconditionError
 from swarmd.system.units import show_unit, systemctl
 
-_UNITS: Final = ("supervisor.service", "supervisord.service")
+UNITS: Final = ("supervisor.service", "supervisord.service")
 _PROGRAM: Final = re.compile(r"(.*/|supervisor\.)?supervisord(\.py)?")
 _FILE_FLAG: Final = re.compile(r"\0(?:-[nskt]*c\0?|--conf\w*[=\0])([^\0]+)")
 _IDENTIFIER_FLAG: Final = re.compile(r"\0(?:-[nskt]*i\0?|--id\w*[=\0])([^\0]+)")
@@ -118,7 +118,7 @@ def find(path: Path) -> Predecessor | None:
     """Return the supervisord that runs a file now, or will run it at the next boot."""
     if process := find_process(path):
         return _describe(process, path)
-    for unit in _UNITS:
+    for unit in UNITS:
         properties = show_unit(unit)
         command = re.search(r"argv\[\]=(.*?) ;", properties.get("ExecStart", ""))
         # swarmd disables and blocks the unit of a stack that has been removed.
