@@ -84,7 +84,7 @@ def test_quickstart(server):
 def test_without_root(cloud, server, tmp_path):
     (tmp_path / "pipx.txt").write_text("pip\n")  # pipx installs its own copy
     cloud.publish_wheels(tmp_path / "pipx.txt", "3.13")
-    start, _, at_boot = GUIDE.blocks("Run without root")
+    start, _, _, at_boot = GUIDE.blocks("Run without root")
     page = "curl -fsS http://127.0.0.1:{}/ | grep 'Directory listing'"
     server.check("apt update; apt install pipx cron curl; useradd --create-home ben")
     run_as_user(server, f"PATH=~/.local/bin:$PATH; {start}{at_boot}")
