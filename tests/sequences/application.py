@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from swarmd.system.flushing import flush
 from tests.sequences.host import Host
 from tests.sequences.model import REPLICAS
 
@@ -56,6 +57,8 @@ def edit_site(host: Host, edit: str, name: str, release: str) -> None:
     file = f"site/conf.d/{name}.conf"
     if not host.path(SITE_FILE).exists():
         host.write(SITE_FILE, _SITE)
+        # An empty main file is invalid, which would hide the loss of a program's file.
+        flush(main := host.path(SITE_FILE), main.parent)
     if edit == "delete":
         host.path(file).unlink()
     elif edit == "empty":

@@ -27,6 +27,8 @@ class Operation:
     defect: str = ""
     """What is wrong with the target's new release. The command must then fail."""
     restarts: bool = False
+    waits: bool = True
+    """Whether its effect is complete when it returns."""
     repair: str = ""
     """The manual's way to get the effect after a program's failure has paused the operation."""
     undo: str = ""
@@ -68,7 +70,8 @@ def _site(line: str, effect: effects.Effect, target: str, moment: str, **fields)
 
 def _ctl(words: str, effect: effects.Effect, target: str, moment: str, **fields) -> Operation:
     line = f"supervisorctl -c site/supervisord.conf {words}"
-    return _site(line, effects.in_site(effect), target, moment, **fields)
+    waits = words not in ("update", "reload")  # As under supervisord, the programs start later.
+    return _site(line, effects.in_site(effect), target, moment, waits=waits, **fields)
 
 
 # The enumeration prepares a case with the first rows and targets that make it apply.

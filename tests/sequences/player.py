@@ -105,7 +105,8 @@ class Player:
         done = [step.apply(world) for world in self.worlds]
         if not command.status:
             # The start of a node does not wait for its programs.
-            if step.harm in (Harm.NONE, Harm.CLIENT) and self.worlds[0].node is not Node.STOPPED:
+            waits = operation.waits and self.worlds[0].node is not Node.STOPPED
+            if waits and step.harm in (Harm.NONE, Harm.CLIENT):
                 self._judge.check_processes(done, "exit status 0 without the effect")
             return done
         if _must_finish(step):

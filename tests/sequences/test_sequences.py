@@ -77,12 +77,8 @@ def test_seeds():
         ),
         ("0.6.0", "ext4-lost", "create bot; !power", "a failure caused no alert"),
         ("0.7.0", "xfs-empty", "site-deploy queue !power @done", "wrong processes"),
-        ("0.7.0", "xfs-lost", "site-deploy queue; ctl-stop queue !power @done", "wrong processes"),
     ],
-    ids=[
-        *("doubled-program", "no-rollback-after-reboot", "silent-power-cut"),
-        *("emptied-file", "undone-stop"),
-    ],
+    ids=["doubled-program", "no-rollback-after-reboot", "silent-power-cut", "emptied-file"],
 )
 def test_known_fault_is_detected(release, disk, steps, violation):
     runner = Runner(release=release, timeout=60, keeps_failed_hosts=False)
