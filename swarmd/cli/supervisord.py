@@ -370,7 +370,11 @@ def write_conf(state_dir: StateDir, variables: Mapping[str, str]) -> None:
 def start_program(supervisord: Supervisord, state_dir: StateDir) -> None:
     """Start swarmd under a running supervisord, with its current configuration file."""
     if not supervisord.is_managed(state_dir):
-        supervisord.call("supervisor.startProcess", supervisord.name, False)
+        try:
+            supervisord.call("supervisor.startProcess", supervisord.name, False)
+        except xmlrpc.client.Fault as fault:
+            if fault.faultCode != Faults.ALREADY_STARTED:  # it has yet to lock its directory
+                raise
         return
     if supervisord_files.relocated_conf(state_dir.root):
         unit = find_unit(state_dir)

@@ -168,6 +168,28 @@ def test_start_returns_to_the_operators_supervisord_after_a_foreground_run(host)
     assert supervisorctl(host, "pid", "swarmd") == f"{host.pid}\n"
 
 
+# The node waits until `swarmd start` has had the answer to its own request for a start.
+HOLD_UNTIL_ASKED = """
+import os, time
+from swarmd.cli import lifecycle
+while "SUPERVISOR_ENABLED" in os.environ and not os.path.exists("{release}"):
+    time.sleep(0.02)
+wait_ready = lifecycle.wait_ready
+lifecycle.wait_ready = lambda *a, **k: open("{release}", "w").close() or wait_ready(*a, **k)
+"""
+
+
+def test_start_waits_for_the_node_that_the_operators_supervisord_has_spawned(host):
+    host.begin("supervisord")
+    host.end()
+    script, release = host.root / "current/bin/swarmd", host.root / "go"
+    first, _, rest = script.read_text().partition("\n")
+    script.write_text(first + HOLD_UNTIL_ASKED.format(release=release) + rest)
+    supervisorctl(host, "start", "swarmd")
+    host.succeed("start")
+    assert supervisorctl(host, "pid", "swarmd") == f"{host.pid}\n"
+
+
 def test_run_and_the_section_have_the_saved_options(host):
     host.succeed("start", f"--config={host.settings}", "--hostname=saved", "--label=from=saved")
     host.succeed("stop", "--tasks")
