@@ -50,7 +50,7 @@ def _run(sync: Callable[[int], object], paths: Iterable[Path], seconds: float | 
     thread = threading.Thread(target=sync_all, name="flush", daemon=True)
     try:
         thread.start()
-    except RuntimeError:  # Out of threads: only a caller that would wait syncs by itself.
+    except RuntimeError:  # Out of threads: sync in this one, unless the caller must not wait.
         if seconds != 0:
             sync_all()
     else:

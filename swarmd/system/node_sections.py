@@ -83,8 +83,11 @@ def state_dir_of(section: Mapping[str, str], default: str | Path) -> Path:
 
 def conf_argument(command: Sequence[str]) -> Path | None:
     """Return the configuration file on a supervisord's command line, if any."""
-    flag = _FILE_FLAG.search("\0".join(command))
-    return Path(flag[1]) if flag else None
+    return next(map(Path, conf_arguments(command)), None)
+
+
+def conf_arguments(command: Sequence[str]) -> list[str]:
+    return _FILE_FLAG.findall("\0".join(command))
 
 
 def _running_confs() -> Iterator[Path | None]:

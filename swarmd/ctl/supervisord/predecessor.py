@@ -13,11 +13,11 @@ from typing import Any, Final
 import psutil
 
 from swarmd.errors import FailedPreconditionError
+from swarmd.system import node_sections
 from swarmd.system.units import show_unit, systemctl
 
 UNITS: Final = ("supervisor.service", "supervisord.service")
 _PROGRAM: Final = re.compile(r"(.*/|supervisor\.)?supervisord(\.py)?")
-_FILE_FLAG: Final = re.compile(r"\0(?:-[nskt]*c\0?|--conf\w*[=\0])([^\0]+)")
 _IDENTIFIER_FLAG: Final = re.compile(r"\0(?:-[nskt]*i\0?|--id\w*[=\0])([^\0]+)")
 _DEFAULT_FILES: Final = (
     "supervisord.conf",
@@ -188,7 +188,7 @@ def _start_directory(process: psutil.Process, path: Path) -> str:
 def _reads(argv: Sequence[str], directory: str, path: Path) -> bool:
     prefix = Path(*_program_words(argv)).parent.parent
     defaults = (prefix / "etc/supervisord.conf", prefix / "supervisord.conf", *_DEFAULT_FILES)
-    names = _FILE_FLAG.findall("\0".join(argv)) or defaults
+    names = node_sections.conf_arguments(argv) or defaults
     file = next(filter(os.path.exists, (Path(directory, name) for name in names)), None)
     return file is not None and os.path.realpath(file) == os.path.realpath(path)
 
