@@ -33,3 +33,9 @@ def short_id(image_id: str) -> str:
 def replaced_images(service: api.Annotations) -> list[str]:
     """Return the short IDs of the builds that the service must no longer start, oldest first."""
     return list(filter(None, service.labels.get(labels.REPLACED_IMAGES, "").split(",")))
+
+
+def is_same_build(first: Mapping[str, Any], second: Mapping[str, Any]) -> bool:
+    """Compare two inspected images. In containerd's store, even a cached build has a new ID."""
+    keys = ("Created", "Config", "RootFS", "Os", "Architecture")
+    return bool(first) and all(first.get(key) == second.get(key) for key in keys)

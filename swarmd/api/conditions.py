@@ -120,6 +120,8 @@ class TaskCondition(_Condition):
         "listens only on {}, which published port {} cannot reach: make the program listen on {}",
     )
     """The task keeps running, and accepts only direct connections from its own host."""
+    LOST_PORT = "err", f"{LOOPBACK_ONLY[1]}, as its predecessor did"
+    """The form of LOOPBACK_ONLY for which the agent stops the task, unless it ends soon."""
     PORT_CONFLICT = "err", "port conflict: {}"
     """The task keeps running, but another program gets the clients of one of its ports."""
     NOT_LISTENING = "err", "not listening on port {}, although its process is running"

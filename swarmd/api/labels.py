@@ -21,7 +21,10 @@ FILES_NODE: Final = "swarmd.files-node"
 """On a service: the ID of the node on which its first deployment found its bind mounts."""
 
 IMAGE_ID: Final = "swarmd.image-id"
-"""On a service: the ID that its image's tag had on the host of its deployment, without a digest."""
+"""On a service: the ID of the local build that it runs."""
+
+IMAGE_TAG: Final = "swarmd.image-tag"
+"""On a service: the tag of that build, unless it is the one in STACK_IMAGE."""
 
 REPLACED_IMAGES: Final = "swarmd.replaced-images"
 """On a service: the comma-separated short IDs of the local builds that deployments replaced."""

@@ -5,14 +5,20 @@ from typing import Any
 from swarmd import api
 from swarmd.api.protos.revisions_pb2 import ListRevisionsRequest, RestoreServiceRequest
 from swarmd.api.releases import revisions, rollbacks
+from swarmd.errors import FailedPreconditionError
 from swarmd.rpc.lists import if_supported
 from swarmd.rpc.updates import Call, update_object
 
 
 async def find_target(releases: Any, service: api.Service) -> rollbacks.Target:
-    """Choose the target from the history, using a ReleasesStub."""
+    """Ask the leader for the target, using a ReleasesStub. For an older one, choose it here."""
     reply = await if_supported(releases.ListRevisions(ListRevisionsRequest(service_id=service.id)))
-    return rollbacks.choose(service, list(reply.revisions) if reply else [])
+    if reply is None or not reply.HasField("rollback"):
+        return rollbacks.choose(service, list(reply.revisions) if reply else [])
+    chosen = reply.rollback
+    if chosen.refusal:
+        raise FailedPreconditionError(chosen.refusal)
+    return rollbacks.Target(chosen.spec, chosen.number, chosen.is_previous, chosen.nothing_to_undo)
 
 
 async def roll_back(

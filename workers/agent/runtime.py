@@ -253,9 +253,7 @@ class Runtime:
                 group.create_task(self.sites.run())
                 group.create_task(self.log_archive.run(tasks.assigned))
                 group.create_task(self._artifacts.run(tasks.live, links))
-                group.create_task(
-                    self._engines.clean_images(self._managers.unused_images, self._reclaimer)
-                )
+                group.create_task(self._engines.clean_images(self._managers, self._reclaimer))
                 group.create_task(links.run(tasks.changes(), self._artifacts.request_sweep))
                 group.create_task(self._stop_tasks_on_request(agent))
                 group.create_task(status.run(clock))

@@ -414,6 +414,7 @@ class ListRetainedRequest(_message.Message):
     LINKS_FIELD_NUMBER: _builtins.int
     IMAGES_FIELD_NUMBER: _builtins.int
     LIST_SPARE_FIELD_NUMBER: _builtins.int
+    BUILDS_FIELD_NUMBER: _builtins.int
     list_spare: _builtins.bool
     """The node is short of disk space, and needs `spare`."""
     @_builtins.property
@@ -428,6 +429,10 @@ class ListRetainedRequest(_message.Message):
     def images(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The digests, IDs and qualified tags of container images."""
 
+    @_builtins.property
+    def builds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The IDs of images that may be local builds."""
+
     def __init__(
         self,
         *,
@@ -435,10 +440,11 @@ class ListRetainedRequest(_message.Message):
         links: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         images: _abc.Iterable[_builtins.str] | None = ...,
         list_spare: _builtins.bool = ...,
+        builds: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["images", b"images", "links", b"links", "list_spare", b"list_spare", "names", b"names"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["builds", b"builds", "images", b"images", "links", b"links", "list_spare", b"list_spare", "names", b"names"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -452,6 +458,8 @@ class ListRetainedResponse(_message.Message):
     OBSOLETE_LINKS_FIELD_NUMBER: _builtins.int
     UNUSED_IMAGES_FIELD_NUMBER: _builtins.int
     SPARE_FIELD_NUMBER: _builtins.int
+    RECORDED_BUILDS_FIELD_NUMBER: _builtins.int
+    UNUSED_BUILDS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -468,6 +476,14 @@ class ListRetainedResponse(_message.Message):
         should delete them. Managers before 0.6.0 return none.
         """
 
+    @_builtins.property
+    def recorded_builds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Those of `builds` that a revision has recorded, and those that the node need not keep. Managers
+        before 0.8.0 return neither.
+        """
+
+    @_builtins.property
+    def unused_builds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
@@ -475,10 +491,12 @@ class ListRetainedResponse(_message.Message):
         obsolete_links: _abc.Iterable[_builtins.str] | None = ...,
         unused_images: _abc.Iterable[_builtins.str] | None = ...,
         spare: _abc.Iterable[_builtins.str] | None = ...,
+        recorded_builds: _abc.Iterable[_builtins.str] | None = ...,
+        unused_builds: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "obsolete_links", b"obsolete_links", "spare", b"spare", "unused_images", b"unused_images"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "obsolete_links", b"obsolete_links", "recorded_builds", b"recorded_builds", "spare", b"spare", "unused_builds", b"unused_builds", "unused_images", b"unused_images"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

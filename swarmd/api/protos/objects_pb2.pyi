@@ -670,6 +670,30 @@ class Service(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class Adoption(_message.Message):
+        """A start or restart by hand whose tasks have yet to report which local build the tag names."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        SPEC_VERSION_FIELD_NUMBER: _builtins.int
+        ORIGIN_FIELD_NUMBER: _builtins.int
+        spec_version: _builtins.int
+        """The message is obsolete if this differs from the service's."""
+        @_builtins.property
+        def origin(self) -> Global___Service.Origin: ...
+        def __init__(
+            self,
+            *,
+            spec_version: _builtins.int = ...,
+            origin: Global___Service.Origin | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["origin", b"origin"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["origin", b"origin", "spec_version", b"spec_version"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ID_FIELD_NUMBER: _builtins.int
     META_FIELD_NUMBER: _builtins.int
     SPEC_FIELD_NUMBER: _builtins.int
@@ -686,6 +710,7 @@ class Service(_message.Message):
     ALL_AT_ONCE_VERSION_FIELD_NUMBER: _builtins.int
     DEPLOYED_SCALE_FIELD_NUMBER: _builtins.int
     MIGRATION_FIELD_NUMBER: _builtins.int
+    ADOPTION_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     pending_delete: _builtins.bool
     amended_version: _builtins.int
@@ -724,6 +749,8 @@ class Service(_message.Message):
     def migration(self) -> Global___Service.Migration:
         """Older managers keep it unchanged."""
 
+    @_builtins.property
+    def adoption(self) -> Global___Service.Adoption: ...
     def __init__(
         self,
         *,
@@ -743,10 +770,11 @@ class Service(_message.Message):
         all_at_once_version: _builtins.int = ...,
         deployed_scale: Global___Service.Scale | None = ...,
         migration: Global___Service.Migration | None = ...,
+        adoption: Global___Service.Adoption | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "job_status", b"job_status", "meta", b"meta", "migration", b"migration", "origin", b"origin", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "job_status", b"job_status", "meta", b"meta", "migration", b"migration", "origin", b"origin", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_at_once_version", b"all_at_once_version", "amended_version", b"amended_version", "canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "id", b"id", "job_status", b"job_status", "meta", b"meta", "migration", b"migration", "origin", b"origin", "pending_delete", b"pending_delete", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "all_at_once_version", b"all_at_once_version", "amended_version", b"amended_version", "canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "id", b"id", "job_status", b"job_status", "meta", b"meta", "migration", b"migration", "origin", b"origin", "pending_delete", b"pending_delete", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -810,6 +838,7 @@ class Task(_message.Message):
         MEMORY_RESTARTS_FIELD_NUMBER: _builtins.int
         LISTEN_SECONDS_FIELD_NUMBER: _builtins.int
         CRASHING_SINCE_FIELD_NUMBER: _builtins.int
+        SERVED_PORTS_FIELD_NUMBER: _builtins.int
         restarts: _builtins.int
         short_runs: _builtins.int
         """The consecutive runs before this task that ended soon after their start."""
@@ -827,6 +856,10 @@ class Task(_message.Message):
         def memory_restarts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.float]:
             """The Unix times of the last few restarts for `restart_memory`, oldest first."""
 
+        @_builtins.property
+        def served_ports(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+            """The published ports that reached the tasks which this release replaces."""
+
         def __init__(
             self,
             *,
@@ -837,10 +870,37 @@ class Task(_message.Message):
             memory_restarts: _abc.Iterable[_builtins.float] | None = ...,
             listen_seconds: _builtins.float = ...,
             crashing_since: _builtins.float = ...,
+            served_ports: _abc.Iterable[_builtins.str] | None = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _typing.Literal["first_failure", b"first_failure", "last_failure", b"last_failure"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["crashing_since", b"crashing_since", "first_failure", b"first_failure", "last_failure", b"last_failure", "listen_seconds", b"listen_seconds", "memory_restarts", b"memory_restarts", "restarts", b"restarts", "short_runs", b"short_runs"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["crashing_since", b"crashing_since", "first_failure", b"first_failure", "last_failure", b"last_failure", "listen_seconds", b"listen_seconds", "memory_restarts", b"memory_restarts", "restarts", b"restarts", "served_ports", b"served_ports", "short_runs", b"short_runs"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class BuildChoice(_message.Message):
+        """How the node chooses among its local builds. Since 0.8.0."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        TAKES_TAG_FIELD_NUMBER: _builtins.int
+        UNDONE_FIELD_NUMBER: _builtins.int
+        takes_tag: _builtins.bool
+        """Prefer the current tag to the recorded build."""
+        @_builtins.property
+        def undone(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+            """The IDs of the builds that rollbacks have undone since the recorded one was deployed."""
+
+        def __init__(
+            self,
+            *,
+            takes_tag: _builtins.bool = ...,
+            undone: _abc.Iterable[_builtins.str] | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["takes_tag", b"takes_tag", "undone", b"undone"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -862,6 +922,7 @@ class Task(_message.Message):
     JOB_ITERATION_FIELD_NUMBER: _builtins.int
     VOLUMES_FIELD_NUMBER: _builtins.int
     PAST_FIELD_NUMBER: _builtins.int
+    BUILD_CHOICE_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     service_id: _builtins.str
     slot: _builtins.int
@@ -895,6 +956,8 @@ class Task(_message.Message):
     def past(self) -> Global___Task.Past:
         """Not set if nothing has happened, or if a manager before 0.6.0 created the task."""
 
+    @_builtins.property
+    def build_choice(self) -> Global___Task.BuildChoice: ...
     def __init__(
         self,
         *,
@@ -916,10 +979,11 @@ class Task(_message.Message):
         job_iteration: _types_pb2.Version | None = ...,
         volumes: _abc.Iterable[_types_pb2.VolumeAttachment] | None = ...,
         past: Global___Task.Past | None = ...,
+        build_choice: Global___Task.BuildChoice | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["annotations", b"annotations", "endpoint", b"endpoint", "job_iteration", b"job_iteration", "log_driver", b"log_driver", "meta", b"meta", "past", b"past", "service_annotations", b"service_annotations", "spec", b"spec", "spec_version", b"spec_version", "status", b"status"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["annotations", b"annotations", "build_choice", b"build_choice", "endpoint", b"endpoint", "job_iteration", b"job_iteration", "log_driver", b"log_driver", "meta", b"meta", "past", b"past", "service_annotations", b"service_annotations", "spec", b"spec", "spec_version", b"spec_version", "status", b"status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["annotations", b"annotations", "assigned_generic_resources", b"assigned_generic_resources", "desired_state", b"desired_state", "endpoint", b"endpoint", "id", b"id", "job_iteration", b"job_iteration", "log_driver", b"log_driver", "meta", b"meta", "networks", b"networks", "node_id", b"node_id", "past", b"past", "service_annotations", b"service_annotations", "service_id", b"service_id", "slot", b"slot", "spec", b"spec", "spec_version", b"spec_version", "status", b"status", "volumes", b"volumes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["annotations", b"annotations", "assigned_generic_resources", b"assigned_generic_resources", "build_choice", b"build_choice", "desired_state", b"desired_state", "endpoint", b"endpoint", "id", b"id", "job_iteration", b"job_iteration", "log_driver", b"log_driver", "meta", b"meta", "networks", b"networks", "node_id", b"node_id", "past", b"past", "service_annotations", b"service_annotations", "service_id", b"service_id", "slot", b"slot", "spec", b"spec", "spec_version", b"spec_version", "status", b"status", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

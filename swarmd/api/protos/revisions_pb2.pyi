@@ -104,7 +104,7 @@ class Revision(_message.Message):
     service_id: _builtins.str
     number: _builtins.int
     failed: _builtins.bool
-    """Set when the revision is replaced, if its update was paused or rolled back or its job failed."""
+    """Set when the revision is replaced, if no rollback may choose it."""
     upload_deleted: _builtins.bool
     """The upload was deleted to free disk space. Only the service's newest revision with that upload
     counts. Since 0.6.0.
@@ -380,6 +380,26 @@ class StackHistory(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class RejectedEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.bytes
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.bytes = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ID_FIELD_NUMBER: _builtins.int
     META_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
@@ -388,6 +408,7 @@ class StackHistory(_message.Message):
     RETIRED_SECRETS_FIELD_NUMBER: _builtins.int
     DIRECTORY_FIELD_NUMBER: _builtins.int
     FILE_CHOICES_FIELD_NUMBER: _builtins.int
+    REJECTED_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """Derived from the name."""
     name: _builtins.str
@@ -407,6 +428,12 @@ class StackHistory(_message.Message):
 
     @_builtins.property
     def file_choices(self) -> Global___FileChoices: ...
+    @_builtins.property
+    def rejected(self) -> _containers.ScalarMap[_builtins.str, _builtins.bytes]:
+        """For each program of a supervisord.conf whose last change was a rollback, by service name: the
+        digest of the spec that was undone, or no bytes if a removal was. Since 0.8.0.
+        """
+
     def __init__(
         self,
         *,
@@ -418,10 +445,11 @@ class StackHistory(_message.Message):
         retired_secrets: _abc.Iterable[_builtins.bytes] | None = ...,
         directory: _builtins.str = ...,
         file_choices: Global___FileChoices | None = ...,
+        rejected: _abc.Mapping[_builtins.str, _builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["file_choices", b"file_choices", "meta", b"meta"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "file_choices", b"file_choices", "id", b"id", "meta", b"meta", "name", b"name", "removed", b"removed", "retired_secrets", b"retired_secrets", "revisions", b"revisions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "file_choices", b"file_choices", "id", b"id", "meta", b"meta", "name", b"name", "rejected", b"rejected", "removed", b"removed", "retired_secrets", b"retired_secrets", "revisions", b"revisions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -527,6 +555,7 @@ class ListRevisionsResponse(_message.Message):
     REVISIONS_FIELD_NUMBER: _builtins.int
     PROBLEMS_FIELD_NUMBER: _builtins.int
     WARNING_FIELD_NUMBER: _builtins.int
+    ROLLBACK_FIELD_NUMBER: _builtins.int
     warning: _builtins.str
     """Why changes are not being recorded, if that is the case."""
     @_builtins.property
@@ -535,20 +564,61 @@ class ListRevisionsResponse(_message.Message):
     def problems(self) -> _containers.ScalarMap[_builtins.int, _builtins.str]:
         """Why a revision cannot be restored, by number."""
 
+    @_builtins.property
+    def rollback(self) -> Global___RollbackTarget:
+        """What a rollback that names no revision would do. Managers before 0.8.0 do not set it."""
+
     def __init__(
         self,
         *,
         revisions: _abc.Iterable[Global___Revision] | None = ...,
         problems: _abc.Mapping[_builtins.int, _builtins.str] | None = ...,
         warning: _builtins.str = ...,
+        rollback: Global___RollbackTarget | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["rollback", b"rollback"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["problems", b"problems", "revisions", b"revisions", "warning", b"warning"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["problems", b"problems", "revisions", b"revisions", "rollback", b"rollback", "warning", b"warning"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ListRevisionsResponse: _TypeAlias = ListRevisionsResponse  # noqa: Y015
+
+@_typing.final
+class RollbackTarget(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SPEC_FIELD_NUMBER: _builtins.int
+    NUMBER_FIELD_NUMBER: _builtins.int
+    IS_PREVIOUS_FIELD_NUMBER: _builtins.int
+    NOTHING_TO_UNDO_FIELD_NUMBER: _builtins.int
+    REFUSAL_FIELD_NUMBER: _builtins.int
+    number: _builtins.int
+    """The revision, or 0 if there is no history."""
+    is_previous: _builtins.bool
+    """Whether it is the service's previous spec, which UpdateService restores."""
+    nothing_to_undo: _builtins.str
+    """The explanation, if a failed release has already been rolled back."""
+    refusal: _builtins.str
+    """Why there is no target. The other fields are then empty."""
+    @_builtins.property
+    def spec(self) -> _specs_pb2.ServiceSpec: ...
+    def __init__(
+        self,
+        *,
+        spec: _specs_pb2.ServiceSpec | None = ...,
+        number: _builtins.int = ...,
+        is_previous: _builtins.bool = ...,
+        nothing_to_undo: _builtins.str = ...,
+        refusal: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["spec", b"spec"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_previous", b"is_previous", "nothing_to_undo", b"nothing_to_undo", "number", b"number", "refusal", b"refusal", "spec", b"spec"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RollbackTarget: _TypeAlias = RollbackTarget  # noqa: Y015
 
 @_typing.final
 class ListStackRevisionsRequest(_message.Message):
@@ -593,11 +663,32 @@ class ListStackRevisionsResponse(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class RejectedEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.bytes
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.bytes = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     REVISIONS_FIELD_NUMBER: _builtins.int
     PROBLEMS_FIELD_NUMBER: _builtins.int
     WARNING_FIELD_NUMBER: _builtins.int
     DIRECTORY_FIELD_NUMBER: _builtins.int
     FILE_CHOICES_FIELD_NUMBER: _builtins.int
+    REJECTED_FIELD_NUMBER: _builtins.int
     warning: _builtins.str
     directory: _builtins.str
     """As in StackHistory."""
@@ -609,6 +700,8 @@ class ListStackRevisionsResponse(_message.Message):
 
     @_builtins.property
     def file_choices(self) -> Global___FileChoices: ...
+    @_builtins.property
+    def rejected(self) -> _containers.ScalarMap[_builtins.str, _builtins.bytes]: ...
     def __init__(
         self,
         *,
@@ -617,10 +710,11 @@ class ListStackRevisionsResponse(_message.Message):
         warning: _builtins.str = ...,
         directory: _builtins.str = ...,
         file_choices: Global___FileChoices | None = ...,
+        rejected: _abc.Mapping[_builtins.str, _builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["file_choices", b"file_choices"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "file_choices", b"file_choices", "problems", b"problems", "revisions", b"revisions", "warning", b"warning"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "file_choices", b"file_choices", "problems", b"problems", "rejected", b"rejected", "revisions", b"revisions", "warning", b"warning"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -2211,6 +2211,33 @@ class TaskStatus(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class Build(_message.Message):
+        """The local build that a container has."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        IMAGE_ID_FIELD_NUMBER: _builtins.int
+        LACKS_RECORDED_FIELD_NUMBER: _builtins.int
+        SKIPS_TAG_FIELD_NUMBER: _builtins.int
+        image_id: _builtins.str
+        lacks_recorded: _builtins.bool
+        """The node does not have the build that the service has recorded."""
+        skips_tag: _builtins.bool
+        """The task was to take the current tag, but that names a build which a rollback has undone."""
+        def __init__(
+            self,
+            *,
+            image_id: _builtins.str = ...,
+            lacks_recorded: _builtins.bool = ...,
+            skips_tag: _builtins.bool = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["image_id", b"image_id", "lacks_recorded", b"lacks_recorded", "skips_tag", b"skips_tag"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     TIMESTAMP_FIELD_NUMBER: _builtins.int
     STATE_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
@@ -2221,6 +2248,8 @@ class TaskStatus(_message.Message):
     APPLIED_AT_FIELD_NUMBER: _builtins.int
     LOCAL_EXITS_FIELD_NUMBER: _builtins.int
     LISTEN_SECONDS_FIELD_NUMBER: _builtins.int
+    SERVED_PORTS_FIELD_NUMBER: _builtins.int
+    BUILD_FIELD_NUMBER: _builtins.int
     state: Global___TaskState.ValueType
     message: _builtins.str
     err: _builtins.str
@@ -2239,6 +2268,12 @@ class TaskStatus(_message.Message):
     def local_exits(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaskStatus.Exit]:
         """The last few exits after which the agent restarted the task without a manager, oldest first."""
 
+    @_builtins.property
+    def served_ports(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The published ports that have reached the task, such as "80/tcp". Since 0.8.0."""
+
+    @_builtins.property
+    def build(self) -> Global___TaskStatus.Build: ...
     def __init__(
         self,
         *,
@@ -2252,10 +2287,12 @@ class TaskStatus(_message.Message):
         applied_at: _timestamp_pb2.Timestamp | None = ...,
         local_exits: _abc.Iterable[Global___TaskStatus.Exit] | None = ...,
         listen_seconds: _builtins.float = ...,
+        served_ports: _abc.Iterable[_builtins.str] | None = ...,
+        build: Global___TaskStatus.Build | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["applied_at", b"applied_at", "container", b"container", "port_status", b"port_status", "runtime_status", b"runtime_status", "timestamp", b"timestamp"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["applied_at", b"applied_at", "build", b"build", "container", b"container", "port_status", b"port_status", "runtime_status", b"runtime_status", "timestamp", b"timestamp"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_at", b"applied_at", "applied_by", b"applied_by", "container", b"container", "err", b"err", "listen_seconds", b"listen_seconds", "local_exits", b"local_exits", "message", b"message", "port_status", b"port_status", "runtime_status", b"runtime_status", "state", b"state", "timestamp", b"timestamp"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_at", b"applied_at", "applied_by", b"applied_by", "build", b"build", "container", b"container", "err", b"err", "listen_seconds", b"listen_seconds", "local_exits", b"local_exits", "message", b"message", "port_status", b"port_status", "runtime_status", b"runtime_status", "served_ports", b"served_ports", "state", b"state", "timestamp", b"timestamp"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_runtime_status: _TypeAlias = _typing.Literal["container"]  # noqa: Y015
     _WhichOneofArgType_runtime_status: _TypeAlias = _typing.Literal["runtime_status", b"runtime_status"]  # noqa: Y015

@@ -1,14 +1,21 @@
 """Choose the target of a service's rollback."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from swarmd import api
 from swarmd.api import labels
 from swarmd.api.lifecycle import stopping
-from swarmd.api.protos.revisions_pb2 import Revision
-from swarmd.api.releases import canaries, revisions, spec_diff
+from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote
+from swarmd.api.releases import _builds, canaries, revisions, spec_diff
 from swarmd.errors import FailedPreconditionError
+
+_ROLLBACKS: Final = (
+    RevisionNote.ROLLBACK,
+    RevisionNote.AUTOMATIC_ROLLBACK,
+    RevisionNote.STACK_ROLLBACK,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,10 +40,15 @@ class Target:
         return revisions.changes(service.spec, self.spec)
 
 
-def choose(service: api.Service, history: Sequence[Revision]) -> Target:
-    """Return the last revision before the current one that is not known to have failed.
+def choose(
+    service: api.Service,
+    history: Sequence[Revision],
+    as_restored: Callable[[Revision], Revision] | None = None,
+) -> Target:
+    """Return the newest revision that has not failed, and whose restoration changes something.
 
     A canary returns to the release of the other replicas, and a paused rollback keeps its target.
+    The leader passes `as_restored`, because only it knows which secrets a restoration keeps.
     """
     name, has_previous = service.spec.annotations.name, service.HasField("previous_spec")
     previous = _previous_revision(service, history)
@@ -50,27 +62,27 @@ def choose(service: api.Service, history: Sequence[Revision]) -> Target:
         same = [item for item in history if revisions.is_same(item.spec, service.spec)]
         if not all(item.failed for item in same[:-1]):
             return Target(service.spec, same[-2].number, is_previous=False)
-    candidates = [item for item in history[:-1] if not item.failed]
-    if not candidates:
+    good = [item for item in history[:-1] if not item.failed]
+    # Docker's rollback restores the secrets of the previous spec too.
+    restored = (
+        as_restored(item) if as_restored and item is not previous else item for item in good
+    )
+    others = [item for item in restored if not revisions.is_same(item.spec, service.spec)]
+    is_at_last_good = bool(good) and not (others and others[-1].number == good[-1].number)
+    is_undone = is_at_last_good and history[-1].note.cause in _ROLLBACKS
+    if is_undone or (good and not as_restored and _has_undone_scale(service)):
+        text = (
+            f"{name} has already been rolled back, so it stays at revision {history[-1].number};"
+            f" to go further back, {_advice(name, *(item.number for item in others[-1:]))}"
+        )
+        return Target(service.spec, good[-1].number, nothing_to_undo=text)
+    if not others:
         raise FailedPreconditionError(
             f"service {name} has no earlier revision that worked: {_advice(name)}"
         )
-    target = history[-1] if _has_undone_scale(service) else candidates[-1]
-    if revisions.is_same(target.spec, service.spec):
-        older = [
-            item.number for item in candidates if not revisions.is_same(item.spec, target.spec)
-        ]
-        text = (
-            f"the last failed release has already been rolled back, so {name} keeps revision"
-            f" {target.number}; to go further back, {_advice(name, *older[-1:])}"
-        )
-        return Target(service.spec, target.number, nothing_to_undo=text)
-    # Docker's rollback restores only the tag of a local build.
-    builds = {item.spec.annotations.labels.get(labels.IMAGE_ID) for item in (target, service)}
-    is_rebuilt = (
-        len(builds) > 1 and target.spec.task.container.image == service.spec.task.container.image
-    )
-    is_previous = previous is target and not is_rebuilt
+    target = others[-1]
+    # Only a restoration can name a local build in a way that older agents understand.
+    is_previous = previous is target and not _builds.is_rebuilt(target.spec, service.spec)
     return Target(service.previous_spec if is_previous else target.spec, target.number, is_previous)
 
 
@@ -85,7 +97,7 @@ def check_previous(service: api.Service, history: Sequence[Revision]) -> None:
 
 
 def _has_undone_scale(service: api.Service) -> bool:
-    """Return whether a started program's last change was a replica count that failed."""
+    """Return whether 0.7.0, which left no revision for that, has undone a replica count."""
     is_started = labels.STARTED_BY in service.spec.annotations.labels
     return is_started and stopping.started(service.previous_spec) == stopping.started(service.spec)
 

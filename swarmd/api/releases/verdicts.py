@@ -8,6 +8,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import moves
 from swarmd.api.replicas.slots import Facts, counts
@@ -198,11 +199,9 @@ def _judge(service: api.Service, replica: Replica) -> _Slot:
     if state is State.FAILED or replica.cause in (Cause.PORT_CONFLICT, Cause.NOT_LISTENING):
         return _Slot(SlotState.FAILED, replica.task, replica.status.err or replica.reason)
     last = replica.exits.last or newest
-    if (
-        state is State.FAILING
-        and _is_current(service, last)
-        and not _has_attempts_left(service, replica)
-    ):
+    has_lost_port = tasks.is_terminal(last) and TaskCondition.LOST_PORT.holds(last.status)
+    is_hopeless = state is State.FAILING and not _has_attempts_left(service, replica)
+    if _is_current(service, last) and (is_hopeless or (has_lost_port and state not in WORKING)):
         return _Slot(SlotState.FAILED, last, last.status.err or replica.reason)
     if state in WORKING and state is not State.RUNNING:
         return _Slot(SlotState.COMPLETE, last, "")

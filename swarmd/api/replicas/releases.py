@@ -4,12 +4,14 @@ from collections.abc import Iterable
 
 from swarmd import api
 from swarmd.api.protos.revisions_pb2 import Revision
+from swarmd.api.releases import _builds
 from swarmd.api.settings import options
 
 
 def has_release(task: api.Task, spec: api.ServiceSpec) -> bool:
     """Return whether the task runs this spec, apart from placement, restarts and logins."""
-    if options.task_settings(spec) != options.task_settings(release_of(task)):
+    own = release_of(task)
+    if options.task_settings(spec) != options.task_settings(own) or _builds.is_rebuilt(spec, own):
         return False
     comparable = with_placement_of(spec.task, task.spec)
     comparable.force_update = task.spec.force_update

@@ -323,6 +323,12 @@ RULES: Final[tuple[Rule, ...]] = (
         cause=Cause.NOT_LISTENING,
     ),
     Rule(
+        "It listens only on loopback for a published port that its predecessor served",
+        lambda r: r.is_serving and TaskCondition.LOST_PORT.holds(r.status),
+        State.UNREACHABLE,
+        cause=Cause.PORT_PENDING,
+    ),
+    Rule(
         "It listens only on a loopback address, which its published port cannot reach",
         lambda r: r.is_serving and TaskCondition.LOOPBACK_ONLY.holds(r.status),
         State.UNREACHABLE,

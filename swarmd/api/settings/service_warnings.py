@@ -31,6 +31,7 @@ _OWN_LABELS: Final = frozenset(
         labels.ENV_FILE_NAMES,
         labels.FILES_NODE,
         labels.IMAGE_ID,
+        labels.IMAGE_TAG,
         labels.REPLACED_IMAGES,
     }
 )

@@ -117,10 +117,15 @@ def service_spec(
     return spec, warnings
 
 
+def has_build(name: str, project: Project) -> bool:
+    """Return whether a file has a `build` section for the service, which swarmd ignores."""
+    build = ("services", name, "build")
+    return any(source.nearest(build) == build for source in project.sources)
+
+
 def _describe_image_choices(name: str, project: Project) -> str:
     as_process = "add `image: host` to run its command directly on the server"
-    build = ("services", name, "build")
-    if any(source.nearest(build) == build for source in project.sources):
+    if has_build(name, project):
         return (
             "swarmd does not build images. Add `image: NAME` beside `build` and run `docker compose"
             f" build`, or {as_process}"

@@ -24,7 +24,7 @@ from swarmd.ctl.compose.objects import (
     used_networks,
 )
 from swarmd.ctl.compose.project import LoadContext, Project
-from swarmd.ctl.compose.services import NAME, NAME_RULE, service_spec, working_dir
+from swarmd.ctl.compose.services import NAME, NAME_RULE, has_build, service_spec, working_dir
 from swarmd.errors import InvalidArgumentError
 
 _KINDS: Final = ("network", "secret", "config")
@@ -45,6 +45,8 @@ class Stack:
     notices: tuple[str, ...]
     placeholders: dict[str, str] = field(default_factory=dict, repr=False)
     """The `${NAME}` reference for each substituted value."""
+    built: frozenset[str] = frozenset()
+    """The services that have a `build` section."""
 
 
 def build_stack(name: str, project: Project, context: LoadContext) -> Stack:
@@ -106,6 +108,7 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
             for key, others in graph.restarted_with.items()
         },
         placeholders=project.placeholders(),
+        built=frozenset(f"{name}_{key}" for key in graph.order if has_build(key, project)),
         notices=(
             *project.notices,
             *graph.notices,

@@ -12,12 +12,19 @@ from typing import Any, Final, NamedTuple
 
 from swarmd import api
 from swarmd.api import grants, networks
-from swarmd.api.labels import FILES_NODE, IMAGE_ID, REPLACED_IMAGES, STACK_IMAGE, VERSION_OF
+from swarmd.api.labels import (
+    FILES_NODE,
+    IMAGE_ID,
+    IMAGE_TAG,
+    REPLACED_IMAGES,
+    STACK_IMAGE,
+    VERSION_OF,
+)
 from swarmd.api.lifecycle import manual_changes
 from swarmd.api.networking import domains
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.revisions_pb2 import GetSecretMatchRequest
-from swarmd.api.releases import canaries
+from swarmd.api.releases import _builds, canaries
 from swarmd.api.releases.equivalence import keep_stored_form
 from swarmd.api.releases.payload_versions import base_name, next_version
 from swarmd.api.runtime import confinement, replica_data, secret_env
@@ -288,8 +295,12 @@ async def resolve_specs(
             if current.spec != manual_changes.keep(spec, current):
                 changed.add(name)
                 canaries.only_scales(current, spec)  # fail before any service is updated
-        if build and spec.task != stored.task:  # The label alone must not run a job again.
+        # The manager adds a missing record itself, without a revision or another run of a job.
+        if build and (spec.task != stored.task or _builds.of_spec(stored)):
             build.record(spec)
+    built = [desired[name] for name in stack.built]
+    for text in await asyncio.to_thread(local_images.unpushed_warnings, built):
+        warn(text)
     return desired
 
 
@@ -342,7 +353,8 @@ def desired_spec(
         has_same_image = spec.task.container.image == current.spec.annotations.labels.get(
             STACK_IMAGE
         )
-        for key in (FILES_NODE, IMAGE_ID, REPLACED_IMAGES) if has_same_image else (FILES_NODE,):
+        own = (IMAGE_ID, IMAGE_TAG, REPLACED_IMAGES) if has_same_image else ()
+        for key in (FILES_NODE, *own):
             if key in current.spec.annotations.labels:
                 desired.annotations.labels[key] = current.spec.annotations.labels[key]
         if current.spec.task.container.HasField("pull_options"):

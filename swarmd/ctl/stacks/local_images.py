@@ -7,8 +7,10 @@ from swarmd import api, docker_objects
 from swarmd.api import labels
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import stopping
+from swarmd.api.releases import _builds
 from swarmd.api.runtime import anonymous_volumes, images
 from swarmd.ctl.stacks import local_engine
+from swarmd.docker_objects import is_same_build
 
 _MAX_REPLACED: Final = 50
 
@@ -22,7 +24,7 @@ class Build(NamedTuple):
     replaced: tuple[str, ...] = ()
 
     def record(self, spec: api.ServiceSpec) -> None:
-        spec.annotations.labels[labels.IMAGE_ID] = self.image_id
+        _builds.record(spec.annotations, spec.task.container.image, self.image_id)
         replaced = [*docker_objects.replaced_images(spec.annotations), *self.replaced]
         others = [
             item
@@ -38,22 +40,37 @@ def find_builds(
 ) -> dict[str, Build]:
     """Return the build of each service whose image is here and has no digest. This blocks."""
     tags = {name: spec.task.container.image for name, spec in specs.items()}
-    tags = {
-        name: tag for name, tag in tags.items() if _is_container(tag) and not images.is_pinned(tag)
-    }
+    tags = {name: tag for name, tag in tags.items() if _builds.is_movable(tag)}
 
     def find(client: Any) -> set[tuple[str, Build]]:
-        found = set()
-        for name, tag in tags.items():
-            if image_id := _inspect(client, tag).get("Id"):
-                service = existing.get(name, api.Service())
-                is_compared = _follows(service, tag)
-                found.add(
-                    (name, _compare(client, service, image_id) if is_compared else Build(image_id))
-                )
-        return found
+        return {
+            (name, _compare(client, existing.get(name, api.Service()), tag, image))
+            for name, tag in tags.items()
+            if (image := _inspect(client, tag))
+        }
 
     return dict(local_engine.query(find)) if tags else {}
+
+
+def unpushed_warnings(specs: Iterable[api.ServiceSpec]) -> list[str]:
+    """Name the images that the registry has in another version than this host. This blocks."""
+    pinned = set(filter(images.is_pinned, (spec.task.container.image for spec in specs)))
+
+    def find(client: Any) -> set[str]:
+        found = set()
+        for image in pinned:
+            tag, _, digest = image.partition("@")
+            local = _inspect(client, tag)
+            is_pushed = any(name.endswith(digest) for name in local.get("RepoDigests") or ())
+            if local and not (is_pushed or is_same_build(local, _inspect(client, image))):
+                found.add(tag)
+        return found
+
+    return [
+        f"this deploys the registry's {tag}, which is not the build on this host: to deploy that"
+        f" build, first run `docker push {tag}`"
+        for tag in sorted(local_engine.query(find) if pinned else ())
+    ]
 
 
 def volume_warnings(specs: Iterable[api.ServiceSpec]) -> list[str]:
@@ -84,12 +101,6 @@ def _is_container(image: str) -> bool:
     return bool(image) and not images.is_host(image)
 
 
-def _follows(service: api.Service, tag: str) -> bool:
-    """Return False also for a service that gets the new image at its next start anyway."""
-    is_idle = runs.has_schedule(service) or stopping.is_stopped(service.spec)
-    return service.spec.annotations.labels.get(labels.STACK_IMAGE) == tag and not is_idle
-
-
 def _inspect(client: Any, image: str) -> dict[str, Any]:
     from docker.errors import NotFound  # noqa: PLC0415 - deferred for startup time
 
@@ -99,15 +110,22 @@ def _inspect(client: Any, image: str) -> dict[str, Any]:
         return {}
 
 
-def _compare(client: Any, service: api.Service, image_id: str) -> Build:
+def _compare(client: Any, service: api.Service, tag: str, image: Mapping[str, Any]) -> Build:
+    if service.spec.annotations.labels.get(labels.STACK_IMAGE) != tag:
+        return Build(image["Id"])
+    recorded = service.spec.annotations.labels.get(labels.IMAGE_ID, "")
+    kept = _inspect(client, recorded) if recorded else {}
+    image_id = recorded if is_same_build(kept, image) else image["Id"]
+    if runs.has_schedule(service) or stopping.is_stopped(service.spec):
+        return Build(image_id)  # There is no task to replace.
+    # Older managers and agents do not record every build that a task adopts.
     label = f"{anonymous_volumes.SERVICE_LABEL}={service.id}"
     newest_first = client.containers(all=True, filters={"label": [label]})
-    recorded = service.spec.annotations.labels.get(labels.IMAGE_ID, "")
     used = {item["ImageID"] for item in newest_first if item["State"] == "running"}
     if not (used or recorded):
         used = {item["ImageID"] for item in newest_first[:1]}
     is_rebuilt = bool({*used, recorded} - {image_id, ""})
-    if recorded and _inspect(client, recorded):  # Otherwise, it may be another host's own build.
+    if kept:  # Otherwise, it may be another host's own build.
         used.add(recorded)
     replaced = sorted(map(docker_objects.short_id, used - {image_id}))
     return Build(image_id, is_rebuilt, tuple(replaced))

@@ -141,7 +141,7 @@ async def test_no_rollback_returns_to_a_failed_deployment(plane, name):
     for version in (1, 2, 3):
         await plane.run(member("web", version), member("worker", version), rollback_on_failure=True)
     assert (
-        f"keeps revision 2; to go further back, see `swarmctl service history {name}`"
+        f"stays at revision 4; to go further back, see `swarmctl service history {name}`"
         in (await target(plane, name)).nothing_to_undo
     )
     with pytest.raises(FailedPreconditionError, match="revision 3, which has failed"):

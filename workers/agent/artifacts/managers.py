@@ -50,6 +50,11 @@ class Managers:
         response = await self._list_retained(ListRetainedRequest(images=identifiers))
         return set(response.unused_images)
 
+    async def sort_builds(self, image_ids: set[str]) -> tuple[set[str], set[str]]:
+        """Return the builds to keep, and those that nothing needs, or raise SwarmError."""
+        response = await self._list_retained(ListRetainedRequest(builds=image_ids))
+        return set(response.recorded_builds), set(response.unused_builds)
+
     async def spare(self, names: Collection[str] = (), images: Collection[str] = ()) -> list[str]:
         """Return what may be deleted to free space, in that order, or raise SwarmError."""
         request = ListRetainedRequest(names=names, images=images, list_spare=True)

@@ -158,6 +158,14 @@ class RecordsExit(Controller, Protocol):
 
 
 @runtime_checkable
+class RunsBuild(Controller, Protocol):
+    """A controller whose task may have an image that was built on this host."""
+
+    async def build(self) -> api.TaskStatus.Build | None:
+        """Return the local build of a prepared task, if it has one."""
+
+
+@runtime_checkable
 class Reloadable(Controller, Protocol):
     """A controller that can signal a running task and change its files."""
 
@@ -242,8 +250,8 @@ class StoresImages(Protocol):
     def image_directories(self) -> list[Path]:
         """Return the directories of this host in which the engine stores images and volumes."""
 
-    async def clean_images(self, find_unused: FindUnusedImages, reclaimer: Reclaimer) -> None:
-        """Remove the unused images that this node has pulled, until cancelled."""
+    async def clean_images(self, managers: Managers, reclaimer: Reclaimer) -> None:
+        """Remove the unused images that this node has pulled or kept, until cancelled."""
 
     async def free_images(self, managers: Managers, shortage: Shortage) -> None:
         """Remove images that can be pulled again, while the shortage persists."""

@@ -18,12 +18,12 @@ from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import StateDir
+from workers.agent.artifacts.managers import Managers
 from workers.agent.executors import (
     Controller,
     Dependencies,
     Executor,
     FindsStrays,
-    FindUnusedImages,
     HoldsSockets,
     StoresImages,
     SweepsOrphans,
@@ -111,11 +111,11 @@ class Engines:
         """Return the directories in which the engines store images and volumes."""
         return [path for store in self.image_stores for path in store.image_directories()]
 
-    async def clean_images(self, find_unused: FindUnusedImages, reclaimer: Reclaimer) -> None:
+    async def clean_images(self, managers: Managers, reclaimer: Reclaimer) -> None:
         """Remove unused images from the engines that have any, until cancelled."""
         async with asyncio.TaskGroup() as group:
             for store in self.image_stores:
-                group.create_task(store.clean_images(find_unused, reclaimer))
+                group.create_task(store.clean_images(managers, reclaimer))
 
     def url_of(self, task: api.Task) -> str:
         """Return the URL of the socket of the task's engine, or "" if it is not known."""

@@ -23,12 +23,16 @@ class TrafficRouter:
         """Return when a published port forwards to such a task."""
 
     async def watch_ports(
-        self, task: api.Task, report: Callable[[str], None], on_listen: Callable[[float], None]
-    ) -> None:
+        self,
+        task: api.Task,  # noqa: ARG002
+        report: Callable[[str], None],  # noqa: ARG002
+        observe: Callable[[api.TaskStatus], None],  # noqa: ARG002
+    ) -> str:
         """Report why clients cannot reach a running task's ports, or "", until cancelled.
 
-        `on_listen` receives the time that the task took to open the first of them.
+        `observe` receives the ports that it has opened. Return an error if the task has to stop.
         """
+        return ""
 
     async def drain(self, task: api.Task) -> str:  # noqa: ARG002
         """Wait until a task with a stop reason may be signalled, and describe any open requests."""

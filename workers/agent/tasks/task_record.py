@@ -7,6 +7,7 @@ from swarmd import api, masking
 from swarmd.api import conditions, tasks, times
 from swarmd.api.conditions import StopReason, TaskCondition
 from swarmd.api.lifecycle import reloads
+from swarmd.api.replicas import _observations
 from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.concurrency import Changes
@@ -93,20 +94,22 @@ class TaskRecord(Changes):
         """Change the text of the status. A running task keeps the time since which it has run."""
         self._publish(self._build(self.status.state, message, err))
 
-    def set_listen_seconds(self, seconds: float) -> None:
+    def observe(self, observed: api.TaskStatus) -> None:
+        """Add observations, which change neither the state nor its time."""
         status = api.TaskStatus()
         status.CopyFrom(self.status)
-        status.listen_seconds = max(status.listen_seconds, seconds)
-        self._publish(status)
+        _observations.merge(status, observed)
+        if status != self.status:
+            self.status = status
+            self._on_status()
 
     def advance(
         self, state: task_steps.State, message: str, details: api.TaskStatus | None = None
     ) -> None:
         """Record the result of a step. `details` may have an error, a container and ports."""
         if state < self.status.state:  # a new run
-            self.status = api.TaskStatus(
-                local_exits=self._list_exits(), listen_seconds=self.status.listen_seconds
-            )
+            last, self.status = self.status, api.TaskStatus(local_exits=self._list_exits())
+            _observations.merge(self.status, last)
             self.state = self.state.reach(state)
         if task_steps.is_terminal(state):
             self.uptime = self.status_age if self.state.is_started else 0.0

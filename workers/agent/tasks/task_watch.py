@@ -21,7 +21,7 @@ from swarmd.api.settings.option_types import HealthAction
 from swarmd.clock import Clock
 from swarmd.concurrency import background, first_of
 from swarmd.logs import get_logger
-from workers.agent.executors import Controller, Monitored, RunsChecks, health
+from workers.agent.executors import Controller, Monitored, RunsBuild, RunsChecks, health
 from workers.agent.executors.errors import AlreadyStartedError, ExitError
 from workers.agent.executors.health import Health, HealthState, Updates
 from workers.agent.networks.router import TrafficRouter
@@ -68,6 +68,7 @@ class TaskWatch:
     async def start(self, controller: Controller) -> None:
         """Start the task, and watch it until it is healthy, is unhealthy or has exited."""
         task = self._record.task
+        await self._report_build(controller)
         handover = self._handover()
         if error := await handover.inspect_peers():
             self._record.stop(StopReason.UNHEALTHY, error)
@@ -93,6 +94,9 @@ class TaskWatch:
         )
         async with AsyncExitStack() as watchers:
             await watchers.enter_async_context(background(self._follow_engine(controller)))
+            if not (tasks.is_host_process(task) or self._record.status.HasField("build")):
+                # An older agent may have started the container.
+                await watchers.enter_async_context(background(self._report_build(controller)))
             if _may_have_check(task):
                 await watchers.enter_async_context(background(self._follow_health(controller)))
             if needs_upkeep or reloads.is_pending(task, self._record.status):
@@ -195,12 +199,7 @@ class TaskWatch:
                 if TaskCondition.PORT_PENDING.holds(record.status):
                     group.create_task(self._report_forwarding())
                 if _may_use_ports(task):
-                    report = partial(self._report_finding, _PORT_ERRORS)
-                    group.create_task(
-                        self._router.watch_ports(
-                            record.snapshot(), report, record.set_listen_seconds
-                        )
-                    )
+                    group.create_task(self._watch_ports())
                 if temporary_watch.has_directory(task):
                     report = partial(self._report_finding, (TaskCondition.TEMPORARY_FULL,))
                     group.create_task(temporary_watch.watch(record.snapshot(), report, self._clock))
@@ -209,6 +208,15 @@ class TaskWatch:
                     await memory_watch.watch(threshold, measure, self._report_memory, self._clock)
         except Exception:  # The task itself is unaffected.
             log.exception("cannot reload or measure a task", extra=record.fields())
+
+    async def _watch_ports(self) -> None:
+        record, report = self._record, partial(self._report_finding, _PORT_ERRORS)
+        if error := await self._router.watch_ports(record.snapshot(), report, record.observe):
+            record.stop(StopReason.UNHEALTHY, error)
+
+    async def _report_build(self, controller: Controller) -> None:
+        if isinstance(controller, RunsBuild) and (build := await controller.build()):
+            self._record.observe(api.TaskStatus(build=build))
 
     async def _reload(self, task: api.Task) -> None:
         create_controller = partial(self._resolve, task, Call.PREPARE)

@@ -216,7 +216,8 @@ LABELS: Final[Mapping[str, Rule]] = {
     labels.STARTED_BY: allow,  # it prevents mistakes, and grants nothing
     labels.ENV_FILE_NAMES: allow,
     labels.FILES_NODE: allow,  # constraints take precedence
-    labels.IMAGE_ID: allow,  # a rollback checks the image that it restores
+    labels.IMAGE_ID: allow,  # a deployer may run any image
+    labels.IMAGE_TAG: allow,
     labels.REPLACED_IMAGES: allow,
     labels.CRONJOB: allow,
     labels.VERSION_OF: allow,  # `specs` checks it with the name

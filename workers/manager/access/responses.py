@@ -23,7 +23,7 @@ from swarmd.api.protos.journal_pb2 import JournalEntry, WatchJournalResponse
 from swarmd.api.protos.maintenance_pb2 import TaskChange
 from swarmd.api.protos.programs_pb2 import Program, ProgramEvent
 from swarmd.api.protos.proxy_pb2 import DomainStatus
-from swarmd.api.protos.revisions_pb2 import Revision
+from swarmd.api.protos.revisions_pb2 import ListStackRevisionsResponse, Revision, RollbackTarget
 from swarmd.api.protos.settings_pb2 import SettingsResponse
 from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.runtime.task_logs import SLOT_ATTRIBUTE
@@ -90,6 +90,13 @@ class Filter:
 
     def stack_object(self, obj: Any) -> bool:
         return self._redact(obj, {targets.stack(obj)})
+
+    def rollback_target(self, target: RollbackTarget) -> bool:
+        return not target.HasField("spec") or self.stack_object(target)
+
+    def stack_history(self, response: ListStackRevisionsResponse) -> bool:
+        response.rejected.clear()  # A digest can confirm a guessed password.
+        return True
 
     def shareable(self, obj: Any) -> bool:
         """Show an object that a grant shares as a viewer sees it, so that clients find its ID."""
@@ -245,9 +252,11 @@ _HANDLERS: Final[dict[Any, Callable[[Filter, Any], bool]]] = {
     DomainStatus: Filter.service_report,
     GetDeploymentResponse.Progress: Filter.progress,
     JournalEntry: Filter.journal_entry,
+    ListStackRevisionsResponse: Filter.stack_history,
     Placement: Filter.placement,
     Program: Filter.program,
     ProgramEvent: Filter.program_event,
+    RollbackTarget: Filter.rollback_target,
     ServiceState: Filter.service_report,
     SettingsResponse: Filter.settings,
     TaskChange: Filter.service_report,

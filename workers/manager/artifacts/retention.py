@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from swarmd import api
-from swarmd.api import tasks, times
+from swarmd.api import labels, tasks, times
 from swarmd.api.protos.artifacts_pb2 import (
     DiscardUploadRequest,
     DiscardUploadResponse,
@@ -36,7 +36,10 @@ class RetentionApi(ArtifactRetentionServicer):
             raise NotLeaderError
         tx = self._store.view()
         retained = await retained_names(tx) if request.names else set()
+        recorded, unused = await _sort_builds(tx, request.builds)
         return ListRetainedResponse(
+            recorded_builds=recorded,
+            unused_builds=unused,
             names=[name for name in request.names if name in retained],
             obsolete_links=[  # Only agents up to 0.6.0 ask for these.
                 name for name, to in request.links.items() if _is_obsolete(tx, name, to)
@@ -107,6 +110,17 @@ async def _unused_images(tx: ReadTx, identifiers: Sequence[str]) -> list[str]:
             names.add(task.spec.container.image)
     used = {images.identifier(name) async for name in iter_cooperatively(names)}
     return [identifier for identifier in identifiers if identifier not in used]
+
+
+async def _sort_builds(tx: ReadTx, image_ids: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Return the builds that a retained revision has recorded, and those that nothing needs."""
+    specs = list(retained_specs(tx)) if image_ids else []
+    known = {
+        spec.annotations.labels.get(labels.IMAGE_ID) async for spec in iter_cooperatively(specs)
+    }
+    others = {images.identifier(key): key for key in image_ids if key not in known}
+    unused = [others[name] for name in await _unused_images(tx, list(others))]
+    return [key for key in image_ids if key in known], unused
 
 
 def _is_obsolete(tx: ReadTx, service_name: str, release_name: str) -> bool:

@@ -1,5 +1,6 @@
 """The Releases gRPC service: revision history, rollbacks, previews and canary updates."""
 
+from dataclasses import asdict
 from random import Random
 
 from swarmd import api, ids
@@ -7,12 +8,12 @@ from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.api.protos.revisions_pb2_grpc import ReleasesServicer
-from swarmd.api.releases import deployments
+from swarmd.api.releases import deployments, rollbacks
 from swarmd.api.settings import kinds
 from swarmd.clock import Clock
-from swarmd.errors import NotFoundError
+from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import ReadTx, Store, WriteTx
-from workers.manager.control import canary_rules, preview, restore, service_writes
+from workers.manager.control import canary_rules, preview, restore, service_writes, stack_targets
 from workers.manager.control.handlers import Context, invalid_argument
 from workers.manager.control.service_checks import check_service_spec
 from workers.manager.control.service_writes import get_service
@@ -22,6 +23,7 @@ from workers.manager.history import (
     secret_rotation,
     service_history,
     stack_history,
+    verdict,
 )
 
 
@@ -38,18 +40,20 @@ class ReleasesApi(ReleasesServicer):
     ) -> messages.ListRevisionsResponse:
         tx = self._store.view()
         service = get_service(tx, request.service_id)
-        history = stack_history.with_undone(
-            tx, retention.select(tx, service_history.read(tx, service))
-        )
+        history = retention.select(tx, stack_history.read_service(tx, service))
         secrets = secret_rotation.of_service(tx, service, self._clock.now())
-        problems = {
-            revision.number: restore.find_problem(tx, secret_rotation.keep(tx, revision, secrets))
-            for revision in history
-        }
+        restored = {item.number: secret_rotation.keep(tx, item, secrets) for item in history}
+        problems = {number: restore.find_problem(tx, item) for number, item in restored.items()}
         response = messages.ListRevisionsResponse(
             revisions=history, problems=_non_empty(problems), warning=_recording_warning(tx)
         )
-        response.revisions[-1].failed = service_history.has_failed(tx, service, self._clock.now())
+        response.revisions[-1].failed = verdict.is_bad(tx, service, self._clock.now())
+        try:
+            target = rollbacks.choose(service, history, lambda item: restored[item.number])
+        except FailedPreconditionError as error:
+            response.rollback.refusal = str(error)
+        else:
+            response.rollback.CopyFrom(messages.RollbackTarget(**asdict(target)))
         return response
 
     async def ListStackRevisions(
@@ -69,6 +73,7 @@ class ReleasesApi(ReleasesServicer):
             warning=_recording_warning(tx),
             directory=stack.directory,
             file_choices=stack.file_choices,
+            rejected=stack.rejected,
         )
 
     async def RestoreService(
@@ -94,7 +99,7 @@ class ReleasesApi(ReleasesServicer):
         def change(tx: WriteTx) -> messages.RestoreStackResponse:
             tx.check_readable("revision")  # otherwise the history may be out of date
             history = restore.read_stack(tx, request.name, self._clock.now())
-            number = restore.choose_revision(history, request.number).number
+            number = request.number or stack_targets.choose(tx, history)
             target = Deployment.Checkpoint(revision=number, replicas=request.replicas)
             return restore.restore_stack(tx, history, target, note, self._rng)
 

@@ -5,7 +5,7 @@ from collections.abc import Collection, Mapping, Sequence
 from random import Random
 
 from swarmd import api
-from swarmd.api import labels, services, tasks, times
+from swarmd.api import services, tasks, times
 from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import (
@@ -15,7 +15,8 @@ from swarmd.api.protos.revisions_pb2 import (
     StackHistory,
     StackRevision,
 )
-from swarmd.api.releases import revisions
+from swarmd.api.releases import _builds, revisions
+from swarmd.api.replicas.releases import has_release
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmError
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.access import restores
@@ -23,6 +24,7 @@ from workers.manager.access.permissions import RefusedError
 from workers.manager.control import domain_checks, service_writes
 from workers.manager.control.handlers import MissingError
 from workers.manager.history import (
+    builds,
     deleted_uploads,
     migrations,
     record_removal,
@@ -30,6 +32,7 @@ from workers.manager.history import (
     secret_rotation,
     service_history,
     stack_history,
+    verdict,
 )
 from workers.manager.placement import affinity, data_records, fit
 
@@ -60,13 +63,14 @@ def find_stack_problem(
     """Return why a stack revision cannot be restored, or "" if it can."""
     if not revision.members:
         return "it has no services"
-    problems = (find_problem(tx, member) for member in _members(tx, revision, secrets).values())
+    problems = (find_problem(tx, member) for member in members_of(tx, revision, secrets).values())
     return "; ".join(dict.fromkeys(filter(None, problems)))
 
 
-def _members(
+def members_of(
     tx: ReadTx, revision: StackRevision, secrets: secret_rotation.Secrets
 ) -> dict[str, Revision | None]:
+    """Return each service's revision as a rollback would restore it, or None if it is lost."""
     found = {
         name: service_history.find(tx, member.service_id, member.revision)
         for name, member in sorted(revision.members.items())
@@ -101,21 +105,12 @@ def read_stack(tx: ReadTx, name: str, now: float) -> StackHistory:
     return history
 
 
-def choose_revision(history: StackHistory, number: int) -> StackRevision:
-    """Return a revision by its number. 0 selects the last working one before the last change."""
-    name, known = history.name, history.revisions
-    if number:
-        target = next((revision for revision in known if revision.number == number), None)
-        if target is None:
-            raise _unknown_revision(f"stack {name}", number, [item.number for item in known])
-    elif (target := stack_history.before_last_deployment(known)) is None:
-        problem = f"stack {name} has no earlier revision to roll back to"
-        if any(map(stack_history.has_failed, known[:-1])):
-            problem += (
-                f" that worked: see `swarmctl stack history {name}`, and choose one with --to"
-            )
-        raise FailedPreconditionError(problem)
-    return target
+def get_revision(history: StackHistory, number: int) -> StackRevision:
+    """Return a revision by its number, or raise InvalidArgumentError."""
+    known = {revision.number: revision for revision in history.revisions}
+    if number not in known:
+        raise _unknown_revision(f"stack {history.name}", number, list(known))
+    return known[number]
 
 
 def restore_stack(
@@ -131,13 +126,15 @@ def restore_stack(
 
     Services keep their replica counts and stay stopped, unless the target states otherwise.
     """
-    revision = choose_revision(history, target.revision)
+    revision = get_revision(history, target.revision)
     subject, number = f"stack {history.name}", revision.number
     secrets = secret_rotation.of_stack(tx, history)
     _check_restorable(subject, number, find_stack_problem(tx, revision, secrets))
     note.restored = number
     members = {
-        key: member for key, member in _members(tx, revision, secrets).items() if member is not None
+        key: member
+        for key, member in members_of(tx, revision, secrets).items()
+        if member is not None
     }
     response, existing = RestoreStackResponse(number=number), {}
     current: dict[str, api.ServiceSpec] = {}
@@ -182,7 +179,7 @@ def changes_service(
 ) -> bool:
     """Return whether `restore_stack` would change or remove an existing service."""
     (service,) = tx.services.find(by.name(name))
-    member = choose_revision(history, target.revision).members.get(name)
+    member = get_revision(history, target.revision).members.get(name)
     revision = member and service_history.find(tx, member.service_id, member.revision)
     is_same = revision is not None and revisions.is_same(revision.spec, service.spec)
     return not is_same or _with_state(service.spec, target) != service.spec
@@ -234,7 +231,9 @@ def _restore(
     note: RevisionNote,
     target: Deployment.Checkpoint,
 ) -> bool:
-    revision = _with_own_build(tx, revision, service)
+    if _builds.is_rebuilt(revision.spec, service.spec) and builds.needs_id(tx, service):
+        revision = copy.deepcopy(revision)
+        revision.spec.task.container.image = _builds.of_spec(revision.spec)
     if not revisions.is_same(revision.spec, service.spec):
         spec = _with_state(
             _released(revisions.restored_spec(revision.spec, service), service), target
@@ -244,36 +243,31 @@ def _restore(
         )
         if not was_running and service_history.is_manual_run_over(tx, service):
             spec = stopping.stopped(spec)
-        # Tasks are compared by version, and an earlier service of this name had its own versions.
-        is_own = revision.service_id == service.id
-        unused = api.Version(index=services.next_spec_version(service))
-        version = revision.spec_version if is_own else unused
-        service_writes.restore(tx, service.id, spec, version, note)
+        service_writes.restore(tx, service.id, spec, _restored_version(tx, service, revision), note)
         return True
     spec = _with_state(_released(service.spec, service), target)
     # A job may have failed when it ran again with the same spec.
     now = times.seconds(note.time)
-    has_failed = services.is_job(service) and service_history.has_failed(tx, service, now)
+    has_failed = services.is_job(service) and verdict.is_failing(tx, service, now)
     if spec == service.spec and not has_failed:
         return service_writes.resume_rollback(tx, service.id, note)
     service_writes.set_spec(tx, service, spec, note)
     return True
 
 
-def _with_own_build(tx: ReadTx, revision: Revision, service: api.Service) -> Revision:
-    """Name the revision's image by its ID, if a later deployment found another under its tag."""
-    old, new = revision.spec.annotations.labels, service.spec.annotations.labels
-    image_id, tag = old.get(labels.IMAGE_ID), revision.spec.task.container.image
-    if not image_id or not tag == old.get(labels.STACK_IMAGE) == new.get(labels.STACK_IMAGE):
-        return revision
-    if new.get(labels.IMAGE_ID, image_id) == image_id != service.spec.task.container.image:
-        return revision
-    result = copy.deepcopy(revision)
-    result.spec.task.container.image = image_id
+def _restored_version(tx: ReadTx, service: api.Service, revision: Revision) -> api.Version:
+    """Return the revision's spec version, unless tasks of another release may have it.
+
+    A task that has the service's spec version counts as up to date, whatever it runs.
+    """
     wanted = filter(tasks.is_wanted, tx.tasks.find(by.service(service.id)))
-    if any(task.spec_version == revision.spec_version for task in wanted):  # it may have restarted
-        result.spec_version.index = services.next_spec_version(service)
-    return result
+    is_taken = revision.service_id != service.id or any(
+        task.spec_version == revision.spec_version and (not has_release(task, revision.spec))
+        for task in wanted
+    )
+    if is_taken:
+        return api.Version(index=services.next_spec_version(service))
+    return revision.spec_version
 
 
 def _released(spec: api.ServiceSpec, service: api.Service) -> api.ServiceSpec:

@@ -11,7 +11,7 @@ from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import moves, stopping, switching
 from swarmd.api.networking import domains
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StartCanaryRequest
-from swarmd.api.releases import canaries, revisions, rollbacks
+from swarmd.api.releases import _builds, canaries, revisions, rollbacks
 from swarmd.api.runtime import confinement, replica_data
 from swarmd.api.settings import options
 from swarmd.errors import (
@@ -38,11 +38,12 @@ from workers.manager.control.service_checks import (
     check_service_spec,
 )
 from workers.manager.history import (
+    builds,
     migrations,
     record_creation,
     record_update,
-    service_history,
     stack_history,
+    verdict,
 )
 from workers.manager.placement import unfinished_updates
 
@@ -121,6 +122,7 @@ def update(tx: WriteTx, request: api.UpdateServiceRequest, note: RevisionNote) -
     if rolls_back:
         old, service = _begin_rollback(tx, request.service_id, note)
     else:
+        builds.carry_over(request.spec, get_service(tx, request.service_id).spec)
         old, service = _begin_update(tx, request.service_id, request.spec, note)
     service.meta.version.CopyFrom(request.service_version)
     if rolls_back:
@@ -131,10 +133,12 @@ def update(tx: WriteTx, request: api.UpdateServiceRequest, note: RevisionNote) -
     elif not unfinished_updates.is_unfinished(tx, old, times.seconds(note.time)):
         keeps_previous = _only_stops_or_starts(old.spec, request.spec)
         _replace_spec(service, request.spec, keeps_previous=keeps_previous)
+        builds.note_restart(service, old.spec, note)
         _force_update_for_options(service, old)
     elif unfinished_updates.replaces_tasks(tx, old, request.spec):
         keeps_previous = _keeps_target(tx, old, request.spec, times.seconds(note.time))
         _replace_spec(service, request.spec, keeps_previous=keeps_previous)
+        builds.note_restart(service, old.spec, note)
         _force_update_for_options(service, old)
     else:
         _amend_spec(service, request.spec)
@@ -168,6 +172,7 @@ def set_spec(
 def start_canary(tx: WriteTx, request: StartCanaryRequest, note: RevisionNote) -> api.Service:
     """Replace a service's spec, but limit the update to some of its replicas."""
     env_formats.select_for_new_secrets(tx, request.spec, request.service_id)
+    builds.carry_over(request.spec, get_service(tx, request.service_id).spec)
     old, service = _begin_update(tx, request.service_id, request.spec, note)
     if request.service_version != old.meta.version:
         raise OutOfSequenceError
@@ -244,7 +249,7 @@ def _begin_rollback(
     if not old.HasField("previous_spec"):
         raise FailedPreconditionError(f"service {old.id} does not have a previous spec")
     restores.check(tx, old.previous_spec, old.spec, note.origin)
-    rollbacks.check_previous(old, stack_history.with_undone(tx, service_history.read(tx, old)))
+    rollbacks.check_previous(old, stack_history.read_service(tx, old))
     change = spec_checks.Change(tx, old.previous_spec, old, note.origin, times.seconds(note.time))
     try:
         spec_checks.check(change, is_rollback=True)
@@ -316,19 +321,22 @@ def _create(tx: WriteTx, service: api.Service) -> api.Service:
 
 
 def _force_update_for_options(service: api.Service, old: api.Service) -> None:
-    """Replace the tasks if the update changes an option that is applied when a task starts.
+    """Replace the tasks if the update changes their build, or an option that applies at a start.
 
     The orchestrators could compare labels instead, but older releases left tasks running with
     outdated labels, and an upgrade must not restart those. Managers of all releases honor the
     counter. Jobs do not need it, because each run has new tasks.
     """
-    task, settings = service.spec.task, options.task_settings(service.spec)
-    if services.is_job(service) or settings == options.task_settings(old.spec):
+
+    def starts_like(other: api.ServiceSpec) -> bool:
+        has_settings = options.task_settings(service.spec) == options.task_settings(other)
+        return has_settings and not _builds.is_rebuilt(service.spec, other)
+
+    if services.is_job(service) or starts_like(old.spec):
         return
+    task = service.spec.task
     current, previous = old.spec.task.force_update, old.previous_spec.task.force_update
-    if task.force_update == previous != current and settings == options.task_settings(
-        old.previous_spec
-    ):
+    if task.force_update == previous != current and starts_like(old.previous_spec):
         return  # a client-side rollback keeps the tasks that were never updated
     task.force_update = max(task.force_update, (max(current, previous) + 1) % (1 << 64))
 
@@ -382,8 +390,7 @@ def _keeps_target(tx: ReadTx, service: api.Service, spec: api.ServiceSpec, now: 
         return False
     if revisions.is_same(service.spec, spec):
         return True
-    is_proven = services.update_in_progress(service) or canaries.is_active(service)
-    is_proven = is_proven and not service_history.is_abandoned(tx, service, spec, now)
+    is_proven = services.update_in_progress(service) and not verdict.is_bad(tx, service, now, spec)
     return not is_proven and not revisions.is_same(service.previous_spec, spec)
 
 

@@ -28,6 +28,7 @@ from workers.manager.history import (
     recording,
     service_history,
     stack_history,
+    verdict,
 )
 from workers.manager.orchestrators import manual_starts, start_order
 from workers.manager.placement import exclusive, unfinished_updates
@@ -66,6 +67,7 @@ def apply_pending(
     """
     pending = [item for item in deployment.members if item.pending and not awaits_run(tx, item)]
     note, size = new_note(deployment, RevisionNote.UPDATE, now), 0
+    note.restored = deployment.restored  # The retries of a rollback adopt no other build.
     with recording.batch(tx):
         for member in pending[:_MAX_BATCH_SERVICES]:
             service, spec = tx.services.get(member.service_id), specs.get(member.name)
@@ -229,7 +231,7 @@ def needs_retry(tx: ReadTx, service: api.Service, now: float) -> bool:
         return False
     if services.update_paused(service) and unfinished_updates.is_unfinished(tx, service, now):
         return not _has_recovered_from_restart(tx, service, now)
-    return service_history.has_failed(tx, service, now)
+    return verdict.is_failing(tx, service, now)
 
 
 def _has_recovered_from_restart(tx: ReadTx, service: api.Service, now: float) -> bool:

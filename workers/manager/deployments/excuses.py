@@ -1,5 +1,6 @@
 """Judge an operation by what it changes: whatever else was already down causes only a warning."""
 
+import dataclasses
 from collections.abc import Iterable, Sequence
 from typing import Final
 
@@ -97,16 +98,28 @@ def apply(
     ]
 
 
+def with_warning(tx: ReadTx, member: Member, status: Status, now: float) -> Status:
+    """Warn about a service that has converged and is no longer awaited, if it is down by now."""
+    if not any(map(_is_down, Summary(facts_of(tx, status.service, now)).replicas)):
+        return status
+    return dataclasses.replace(status, warning=_describe_down(tx, member, status))
+
+
 def _excuse(tx: ReadTx, member: Member, status: Status) -> Status:
-    warning = status.warning
-    if status.progress.verdict is not Verdict.CONVERGED:
-        reason = (
-            "; ".join(status.progress.reasons)
-            or dependencies.describe_unmet(start_order.unmet_dependencies(tx, status.service))
-            or "it is not running"
-        )
-        warning = f"{member.name} is unchanged and was not waited for: {reason}"
+    is_down = status.progress.verdict is not Verdict.CONVERGED
+    warning = _describe_down(tx, member, status) if is_down else status.warning
     return Status(status.service, Progress(Verdict.CONVERGED, 0, 0, is_final=True), warning)
+
+
+def _describe_down(tx: ReadTx, member: Member, status: Status) -> str:
+    reason = (
+        "; ".join(status.progress.reasons)
+        or dependencies.describe_unmet(start_order.unmet_dependencies(tx, status.service))
+        or "it is not running"
+    )
+    if member.change in UNCHANGED:
+        return f"{member.name} is unchanged and was not waited for: {reason}"
+    return f"{member.name} has started, but is down again: {reason}"
 
 
 def _needed(tx: ReadTx, dependents: Iterable[tuple[Member, Status]]) -> set[str]:

@@ -1,11 +1,12 @@
 """The transactions that continue, roll back and end a deployment."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from random import Random
 from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks, times
+from swarmd.api.jobs import runs
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackRevision
 from swarmd.api.releases import deployments, payload_versions
@@ -18,6 +19,7 @@ from workers.manager.history import (
     secret_rotation,
     service_history,
     stack_history,
+    verdict,
 )
 from workers.manager.orchestrators import start_order
 
@@ -43,10 +45,7 @@ def apply(
         deployment.warnings.extend(decision.warnings[:_MAX_WARNINGS])
         if deployment.members and deployment.action not in deployments.OPERATIONS:
             for stack in deployments.stacks(deployment):
-                if _has_confirmed(tx, deployment, stack, now):
-                    record_success(
-                        tx, stack, changes.new_note(deployment, RevisionNote.UPDATE, now)
-                    )
+                _confirm_own(tx, deployment, stack, now)
         _enter(tx, deployment, Deployment.ROLLED_BACK if is_rollback else Deployment.SUCCEEDED, now)
     elif is_rollback:
         _restore_checkpoint(tx, deployment, now, rng)
@@ -54,24 +53,30 @@ def apply(
         changes.apply_pending(tx, deployment, {}, now, rng)
 
 
-def _has_confirmed(tx: WriteTx, deployment: Deployment, stack: str, now: float) -> bool:
-    """Return whether a success shows that the current revision works, with all its services."""
-    current = stack_history.list_services(tx, stack)
-    if any(service_history.has_failed(tx, service, now) for service in current):
-        return False
-    if any(migrations.is_outstanding(tx, item) for item in current):
-        return False
-    changed = (member for member in deployments.current_members(deployment) if member.change)
+def confirm(tx: WriteTx, stack: str, note: RevisionNote, now: float, seen: Collection[str]) -> None:
+    """Record a success if each service has converged, or was `seen` to, and is not bad."""
+    for service in stack_history.list_services(tx, stack):
+        is_bad = not runs.has_schedule(service) and verdict.is_bad(tx, service, now)
+        if is_bad or migrations.is_outstanding(tx, service):
+            return
+        if service.id not in seen and not statuses.has_converged(tx, service, now):
+            return
+    _record_success(tx, stack, note)
+
+
+def _confirm_own(tx: WriteTx, deployment: Deployment, stack: str, now: float) -> None:
+    members = deployments.current_members(deployment)
     if any(
-        item.stopped and item.HasField("declared") and not item.declared.stopped for item in changed
+        item.change and item.stopped and item.HasField("declared") and not item.declared.stopped
+        for item in members
     ):
-        return False  # a service that stays stopped has not run its new spec
-    last = stack_history.read(tx, stack).revisions[-1:]
-    if last and last[0].note.origin.client == deployment.id:
-        return True
-    # Another client may have changed a service that the deployment did not wait for.
-    covered = {member.service_id for member in deployments.current_members(deployment)}
-    return all(item.id in covered or statuses.is_working(tx, item, now) for item in current)
+        return  # a service that stays stopped has not run its new spec
+    seen = {member.service_id for member in members}
+    # Otherwise, another client may have changed a service that the deployment did not wait for.
+    for last in stack_history.read(tx, stack).revisions[-1:]:
+        if last.note.origin.client == deployment.id:
+            seen.update(member.service_id for member in last.members.values())
+    confirm(tx, stack, changes.new_note(deployment, RevisionNote.UPDATE, now), now, seen)
 
 
 def fail(
@@ -151,7 +156,7 @@ def _restore_checkpoint(tx: WriteTx, deployment: Deployment, now: float, rng: Ra
     del deployment.rollback_members[:]
     deployment.rollback_members.extend(members.values())
     deployment.restored = deployment.checkpoint.revision
-    report_secrets(tx, deployment, restore.choose_revision(history, deployment.restored))
+    report_secrets(tx, deployment, restore.get_revision(history, deployment.restored))
 
 
 def cancel(tx: WriteTx, deployment: Deployment, author: str, now: float, rng: Random) -> None:
@@ -237,7 +242,7 @@ def _record_failure(
             recording.store_stack(tx, history)
 
 
-def record_success(tx: WriteTx, stack: str, note: RevisionNote) -> None:
+def _record_success(tx: WriteTx, stack: str, note: RevisionNote) -> None:
     """Record that the stack works. A failed revision stays failed, and gets a successor."""
     history = stack_history.read(tx, stack)
     if not history.revisions or history.revisions[-1].outcome == StackRevision.SUCCEEDED:

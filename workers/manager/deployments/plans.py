@@ -23,7 +23,14 @@ from swarmd.api.releases import canaries, deployments, payload_versions
 from swarmd.api.runtime import replica_data
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, WriteTx, by
-from workers.manager.control import domain_checks, env_formats, names, payloads, restore
+from workers.manager.control import (
+    domain_checks,
+    env_formats,
+    names,
+    payloads,
+    restore,
+    stack_targets,
+)
 from workers.manager.deployments import (
     changes,
     excuses,
@@ -33,10 +40,15 @@ from workers.manager.deployments import (
     removals,
     rotation_checks,
     service_changes,
-    statuses,
 )
 from workers.manager.deployments.rollbacks import Rollback
-from workers.manager.history import recording, secret_rotation, service_history, stack_history
+from workers.manager.history import (
+    builds,
+    recording,
+    secret_rotation,
+    service_history,
+    stack_history,
+)
 from workers.manager.orchestrators import manual_starts
 from workers.manager.placement import unfinished_updates
 from workers.manager.placement.data_changes import DataChanges
@@ -78,14 +90,10 @@ def confirm_current(tx: WriteTx, stack: str, now: float) -> StackHistory:
     history = stack_history.read_with_failures(tx, stack, now)
     if not history.revisions or history.revisions[-1].outcome == StackRevision.SUCCEEDED:
         return history
-    if not all(
-        statuses.is_working(tx, item, now) for item in stack_history.list_services(tx, stack)
-    ):
-        return history
     note = RevisionNote(cause=RevisionNote.UPDATE, time=times.timestamp(now))
     note.origin.author = "swarmd"
-    outcomes.record_success(tx, stack, note)
-    return stack_history.read(tx, stack)
+    outcomes.confirm(tx, stack, note, now, seen=())
+    return stack_history.read_with_failures(tx, stack, now)
 
 
 @dataclass(slots=True)
@@ -269,6 +277,7 @@ class Plan:
         spec.CopyFrom(self.specs[name])
         # The service may have been restarted since the client read it.
         spec.task.force_update = max(spec.task.force_update, service.spec.task.force_update)
+        builds.carry_over(spec, service.spec)
         change = Deployment.NONE if spec == service.spec else Deployment.UPDATE
         if change:
             canaries.only_scales(service, spec)  # fail before any service is updated
@@ -298,13 +307,9 @@ class Plan:
             self.deployment.members[-1].down[:] = down
 
     def _last_working(self, existing: dict[str, api.Service]) -> StackRevision | None:
-        """Return the release to keep after a failure. It has no canary that the deployment ends."""
         history = confirm_current(self.tx, self.request.subject, self.now)
         changed = (existing[name] for name in self._changed_names(existing))
-        trials = stack_history.canary_numbers(self.tx, history, changed)
-        return stack_history.last_working(
-            [item for item in history.revisions if item.number not in trials]
-        )
+        return stack_targets.after_failure(history, changed)
 
     def _take_checkpoint(self, target: StackRevision, existing: dict[str, api.Service]) -> None:
         checkpoint = self.deployment.checkpoint

@@ -5,12 +5,12 @@ from swarmd.api import labels, services
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.api.protos.revisions_pb2 import RevisionNote
-from swarmd.api.releases import revisions, spec_diff
+from swarmd.api.releases import spec_diff
 from swarmd.errors import FailedPreconditionError
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.control import env_formats, restore, service_writes
 from workers.manager.deployments import changes, operations
-from workers.manager.history import service_history
+from workers.manager.history import recording, service_history, verdict
 
 
 def plan(
@@ -50,8 +50,7 @@ def _take_checkpoint(
 ) -> None:
     """Choose the last revision that has not failed and can run. There may be none."""
     history, changed = service_history.read(tx, service), api.Service(spec=spec)
-    is_abandoned = service_history.is_abandoned(tx, service, spec, now)
-    if is_abandoned or service_history.has_failed(tx, service, now):
+    if verdict.is_bad(tx, service, now, spec):
         history.pop()
     usable = (
         revision.number
@@ -74,10 +73,6 @@ def roll_back(tx: WriteTx, deployment: Deployment, now: float) -> None:
     note.restored = deployment.restored = deployment.checkpoint.revision
     service = service_writes.get_service(tx, service_id)
     restore.restore_service(tx, service, note, deployment.checkpoint)
-    restored = tx.services.copy(service_id)
-    if revisions.is_same(restored.previous_spec, restored.spec):
-        # The history has no replica counts, so only this shows that there is nothing more to undo.
-        restored.previous_spec.CopyFrom(restored.spec)
-        tx.services.update(restored)
+    recording.record_undone(tx, service_writes.get_service(tx, service_id), note)
     member = deployment.rollback_members.add(change=Deployment.RESTORE, is_named=True, halted=True)
     changes.observe(tx, member, service_writes.get_service(tx, service_id))

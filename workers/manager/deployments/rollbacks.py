@@ -6,14 +6,14 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api.lifecycle import manual_changes, switching
+from swarmd.api.lifecycle import switching
 from swarmd.api.protos.deployments_pb2 import (
     Deployment,
 )
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
 from swarmd.api.releases import canaries, deployments, revisions
 from swarmd.store import WriteTx
-from workers.manager.control import restore, service_writes
+from workers.manager.control import restore, service_writes, stack_targets
 from workers.manager.deployments import changes, excuses, outcomes
 from workers.manager.history import stack_history
 from workers.manager.placement.data_changes import DataChanges
@@ -49,32 +49,20 @@ class Rollback:
                 deployment.warnings.append(kept)
         else:
             number = requested if failed is None else failed.checkpoint.revision
-            number = self._before_canaries(history, number or self._before_rotations(history))
-            self._restore(history, restore.choose_revision(history, number), failed)
+            number = self._before_canaries(history, number or stack_targets.choose(tx, history))
+            self._restore(history, restore.get_revision(history, number), failed)
             self._end_canaries()
         if not requested:  # if this rollback fails, the next one has the same target
             deployment.checkpoint.revision = deployment.restored
         outcomes.mark_attempt(tx, deployment.subject, failed=follows_failure)
         return self._plan_members()
 
-    def _before_rotations(self, history: StackHistory) -> int:
-        """Return the default target of a rollback, which does not undo a successful rotation."""
-        releases = StackHistory(name=history.name, revisions=history.revisions)
-        for revision in reversed(history.revisions[1:]):
-            author = self.tx.deployments.get(revision.note.origin.client)
-            is_rotation = author is not None and author.action == Deployment.UPDATE_SECRET
-            if not is_rotation or stack_history.has_failed(revision):
-                break
-            del releases.revisions[-1]
-        return restore.choose_revision(releases, 0).number
-
     def _before_canaries(self, history: StackHistory, number: int) -> int:
         """Return the given revision, or the one before it if it only started a current canary."""
-        trials = stack_history.canary_numbers(self.tx, history, self._services())
-        known = {revision.number for revision in history.revisions}
-        while number in trials and number - 1 in known:
-            number -= 1
-        return number
+        starts = {item.number for item in stack_history.canary_starts(history, self._services())}
+        earlier = [item for item in history.revisions if item.number < number]
+        usable = stack_history.last_working([item for item in earlier if item.number not in starts])
+        return usable.number if usable and number in starts else number
 
     def _restore(
         self, history: StackHistory, revision: StackRevision, failed: Deployment | None
@@ -83,7 +71,7 @@ class Rollback:
         if stack_history.has_failed(revision):
             outcome = "failed" if revision.outcome == StackRevision.FAILED else "was interrupted"
             deployment.warnings.append(f"the deployment of revision {revision.number} {outcome}")
-        replicas = self._replicas_at(history, revision)
+        replicas = stack_targets.replicas_at(tx, history, revision)
         target = Deployment.Checkpoint(revision=revision.number, replicas=replicas)
         if failed is not None and failed.state != Deployment.ROLLED_BACK:
             target.stopped[:] = failed.checkpoint.stopped
@@ -94,22 +82,6 @@ class Rollback:
         restored = (item.spec for item in self._services())
         DataChanges(tx, restored, before, deployment.origin, is_pruned=True).report(deployment)
         outcomes.report_secrets(tx, deployment, revision)
-
-    def _replicas_at(self, history: StackHistory, target: StackRevision) -> dict[str, int]:
-        """Return the earlier replica counts, if later files have changed nothing else.
-
-        The rollback of a release keeps the capacity. So does a service that an operator has scaled.
-        """
-        if target.members != history.revisions[-1].members:
-            return {}
-        counts: dict[str, int] = {}
-        for revision in reversed(history.revisions):
-            if revision.number > target.number:
-                counts.update(revision.replicas_before)
-        for service in self._services():
-            if manual_changes.scale_of(service.spec).replicas != service.deployed_scale.replicas:
-                counts.pop(service.spec.annotations.name, None)
-        return counts
 
     def _end_canaries(self) -> bool:
         """Give each canary the release of the other replicas, and return whether there was one."""

@@ -12,7 +12,7 @@ from swarmd.api.releases import payload_versions, revisions
 from swarmd.api.runtime import secret_env
 from swarmd.errors import FailedPreconditionError
 from swarmd.store import ReadTx, by
-from workers.manager.history import migrations, service_history, stack_history
+from workers.manager.history import migrations, service_history, stack_history, verdict
 
 KINDS: Final = {Deployment.UPDATE_SECRET: "secret", Deployment.UPDATE_CONFIG: "config"}
 
@@ -59,7 +59,7 @@ def check_migrations(
     for name, service in sorted(users.items()):
         for job_name in sorted(dependencies.awaited([service]) - users.keys()):
             if any(
-                service_history.has_failed(tx, job, now)
+                verdict.is_failing(tx, job, now)
                 and migrations.working_revision(tx, service, job) is not None
                 for job in tx.services.find(by.name(job_name))
             ):

@@ -24,7 +24,7 @@ from swarmd.api.replicas.summary import Summary
 from swarmd.store import ReadTx, by
 from workers.manager import slots
 from workers.manager.deployments import changes, replicas, stopped_stacks
-from workers.manager.history import service_history
+from workers.manager.history import builds
 from workers.manager.orchestrators import manual_starts, start_order
 from workers.manager.placement import dirty, fit, outages
 from workers.manager.states.facts import facts_of
@@ -55,9 +55,9 @@ class Status:
         return awaits_restart or (task is not None and tasks.is_terminal(task))
 
 
-def is_working(tx: ReadTx, service: api.Service, now: float) -> bool:
+def has_converged(tx: ReadTx, service: api.Service, now: float) -> bool:
     """Return whether the service has run with its current spec for the monitor period."""
-    if stopping.is_stopped(service.spec) or service_history.has_only_failed(tx, service, now):
+    if stopping.is_stopped(service.spec):
         return False
     status = _evaluate(tx, service, now, now, is_rollback=True)
     if any(
@@ -309,8 +309,10 @@ def _evaluate(
         progress = _as_waiting(progress)
     elif services.is_per_node(service) and not (progress.desired or progress.is_final or down):
         warning = f"{service.spec.annotations.name} has no tasks yet: no available node is suitable"
+    warning = warning or reports.describe_unreachable_port(service, progress)
+    new = [task for task in current if tasks.created(task) >= since]
     return Status(
-        service, progress, warning or reports.describe_unreachable_port(service, progress)
+        service, progress, warning or builds.describe_choice(service, new, is_restored=is_restored)
     )
 
 

@@ -233,6 +233,8 @@ class Tracker:
                 tx, deployment, member, status, now
             ):
                 waiting[member.name] = status
+            elif status.progress.verdict is not Verdict.CONVERGED:
+                statuses[member.name] = excuses.with_warning(tx, member, status, now)
         return statuses, failed, waiting
 
     def _has_relapsed(
@@ -289,20 +291,20 @@ class Tracker:
 def _is_on_trial(tx: ReadTx, deployment: Deployment, status: Status, now: float) -> bool:
     """Watch a command's change or restart for longer than its first start, which broke nothing.
 
-    A restart also has to outlast the crashes that preceded it, or that happened during it.
+    It also has to outlast the crashes that happen during it, or that precede a restart.
     """
     task_ids = status.progress.task_ids
     if status.progress.goal != "running" or not task_ids or deployment.state != Deployment.RUNNING:
         return False
-    if deployment.action == Deployment.RESTART:
-        running = filter(tasks.is_running, filter(None, map(tx.tasks.get, task_ids)))
-        if any(early_crashes.is_crashing(task, now) for task in running):
-            return True
-        is_watched = labels.STARTED_BY in status.service.spec.annotations.labels
-    else:
-        is_change = deployment.action == Deployment.SERVICE_CHANGE
-        is_watched = is_change and bool(deployment.checkpoint.revision)
-    return is_watched and _uptime(tx, status, now) < _TRIAL_SECONDS
+    is_restart = deployment.action == Deployment.RESTART
+    is_change = deployment.action == Deployment.SERVICE_CHANGE and deployment.checkpoint.revision
+    if not (is_restart or is_change):
+        return False
+    running = filter(tasks.is_running, filter(None, map(tx.tasks.get, task_ids)))
+    if any(early_crashes.is_crashing(task, now) for task in running):
+        return True
+    is_watched = is_change or labels.STARTED_BY in status.service.spec.annotations.labels
+    return bool(is_watched) and _uptime(tx, status, now) < _TRIAL_SECONDS
 
 
 def _awaits_agent(tx: ReadTx, status: Status, since: float) -> bool:

@@ -24,6 +24,8 @@ _MAX_PORT: Final = 65_535
 _MAX_TIME: Final = 253_402_300_799  # the end of the year 9999
 _CONTROL: Final = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 _REPLACEMENT: Final = "\ufffd"
+_IMAGE_ID: Final = re.compile(r"sha256:[0-9a-f]{64}")
+_PORT: Final = re.compile(r"[0-9]{1,5}/[a-z]{3,4}")
 _WIREGUARD_KEY: Final = re.compile(r"[A-Za-z0-9+/]{43}=")
 # Managers parse these entries, and other nodes write them to their firewall and routing tables.
 _PLUGIN_PARSERS: Final[Mapping[str, Callable[[str], object]]] = {
@@ -72,6 +74,9 @@ def clean_status(reported: api.TaskStatus, now: float) -> api.TaskStatus:
     _keep(status.local_exits, lambda item: _is_time(item.at) and math.isfinite(item.uptime_seconds))
     if not _is_time(status.listen_seconds):
         status.listen_seconds = 0
+    _keep(status.served_ports, lambda name: bool(_PORT.fullmatch(name)))
+    if not _IMAGE_ID.fullmatch(status.build.image_id):  # It can become a label of the service.
+        status.ClearField("build")
     for ended in status.local_exits:
         _clean_names(ended)
     if status.HasField("container"):

@@ -1,6 +1,7 @@
 """Batched writes of agent reports. Reports are written immediately if the store is idle."""
 
 import asyncio
+import copy
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from random import Random
@@ -10,6 +11,7 @@ from swarmd import api
 from swarmd.api import conditions, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import node_loss, task_restarts
+from swarmd.api.replicas import _observations
 from swarmd.api.task_labels import TaskLabel
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
@@ -190,10 +192,11 @@ def apply_status(task: api.Task, status: api.TaskStatus, manager_id: str, now: f
     after.applied_at.CopyFrom(before.applied_at)
     if not before.HasField("applied_at"):
         after.ClearField("applied_at")
-    is_new_listener = after.listen_seconds > before.listen_seconds
-    before.listen_seconds = after.listen_seconds = max(before.listen_seconds, after.listen_seconds)
+    known = copy.deepcopy(before)
+    _observations.merge(before, after)
+    _observations.merge(after, before)
     if after == before:
-        return is_new_listener  # That is no change of state, so the task keeps its times.
+        return before != known  # That is no change of state, so the task keeps its times.
     after.applied_by = manager_id
     # The time of a start or failure must survive the later reports of the same stop.
     is_same_stop = before.state == after.state and (

@@ -21,10 +21,10 @@ def _of_service(tx: ReadTx, service: api.Service) -> Iterator[api.ServiceSpec]:
     yield service.spec
     if service.HasField("previous_spec"):
         yield service.previous_spec
-    history = stack_history.with_undone(tx, service_history.read(tx, service))
+    history = stack_history.read_service(tx, service)
     earlier = [item for item in history[:-1] if not item.failed]
     yield from (item.spec for item in earlier[-1:])
-    recorded = [item for item in history if records.is_working(tx, item)]
+    recorded = [item for item in history if records.is_proved(tx, item)]
     yield from (item.spec for item in recorded)
     # A scheduled job is recorded only after a run, which may be many deployments ago.
     proven = {item.number for item in recorded} | _deployed_successfully(tx, service)

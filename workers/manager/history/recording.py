@@ -7,14 +7,14 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from swarmd import api
-from swarmd.api import times
+from swarmd.api import supervisor_programs, times
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory, StackRevision
 from swarmd.api.releases import canaries, revisions
 from swarmd.api.settings import kinds
 from swarmd.store import ReadTx, WriteTx, by
 from swarmd.store.transaction import MAX_BYTES
-from workers.manager.history import retention, service_history, stack_history
+from workers.manager.history import retention, service_history, stack_history, verdict
 from workers.manager.placement import affinity
 
 _MAX_STACK_BYTES: Final = 256 << 10
@@ -88,6 +88,7 @@ def record_creation(tx: WriteTx, service: api.Service, note: RevisionNote) -> No
         with batch(tx) as pending:
             stack = pending.read(tx, name, note, ignored_id=service.id)
             stack_history.add_change(stack, service.spec.annotations.name, member, "added", note)
+            _remember_rejected(stack, service.spec, b"", note)
 
 
 def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: RevisionNote) -> None:
@@ -108,11 +109,10 @@ def _add_revision(
 ) -> None:
     names = {stack_history.stack_of(old.spec), stack_history.stack_of(new.spec)} - {""}
     stacks = [pending.read(tx, name, note) for name in sorted(names)]
-    for stack in stacks:
-        _abandon_canary(tx, stack, old)
-        stack_history.withdraw_success(tx, stack, old, times.seconds(note.time))
-    is_abandoned = service_history.is_abandoned(tx, old, new.spec, times.seconds(note.time))
-    history = _store_current(tx, old, note, failed=is_abandoned)
+    for stack in stacks if canaries.is_healthy(old) else ():
+        for start in stack_history.canary_starts(stack, [old]):
+            start.outcome = start.outcome or StackRevision.INTERRUPTED  # rather than FAILED
+    history = _store_current(tx, old, note, new.spec)
     revision = service_history.following(history[-1], new, note)
     if note.cause in ROLLBACKS and not (note.cause == RevisionNote.ROLLBACK and note.restored):
         same = (item.number for item in reversed(history) if revisions.is_same(item.spec, new.spec))
@@ -125,8 +125,18 @@ def _add_revision(
             stack_history.add_change(stack, new.spec.annotations.name, member, summary, note)
         else:
             stack_history.add_change(stack, new.spec.annotations.name, None, "removed", note)
-        _mark_if_failed(stack, history[-1])
+        _remember_rejected(stack, new.spec, revisions.digest(old.spec), note)
     pending.service_ids.append(new.id)
+
+
+def record_undone(tx: WriteTx, service: api.Service, note: RevisionNote) -> None:
+    """Give a rollback that has restored only a replica count its revision."""
+    history = service_history.read(tx, service)
+    if history[-1].note.origin != note.origin and not outdated_managers(tx):
+        if tx.revisions.get(history[-1].id) is None:
+            tx.revisions.create(history[-1])
+        tx.revisions.create(service_history.following(history[-1], service, note))
+        retention.prune(tx, service.id)
 
 
 def record_scale(tx: WriteTx, service: api.Service, before: int, note: RevisionNote) -> None:
@@ -144,15 +154,7 @@ def record_scale(tx: WriteTx, service: api.Service, before: int, note: RevisionN
         else:
             stack_history.add_change(stack, key, member, "replicas", note)
         stack.revisions[-1].replicas_before[key] = before
-
-
-def _abandon_canary(tx: ReadTx, stack: StackHistory, replaced: api.Service) -> None:
-    """Keep a later rollback from giving all replicas a release that was never promoted."""
-    trials = stack_history.canary_numbers(tx, stack, [replaced])
-    outcome = StackRevision.INTERRUPTED if canaries.is_healthy(replaced) else StackRevision.FAILED
-    for revision in stack.revisions:
-        if revision.number in trials and not stack_history.has_failed(revision):
-            revision.outcome = outcome
+        _remember_rejected(stack, service.spec, revisions.digest(service.spec), note)
 
 
 def record_removal(tx: WriteTx, service: api.Service, note: RevisionNote) -> None:
@@ -168,34 +170,39 @@ def record_removal(tx: WriteTx, service: api.Service, note: RevisionNote) -> Non
             retention.delete_stack(tx, stack_history.history_id(name))
         elif name and not outdated_managers(tx):
             stack = pending.read(tx, name, note)
-            replaced = _store_current(tx, service, note)[-1]
+            _store_current(tx, service, note)
             _remember_state(tx, stack, service)
             stack_history.add_change(stack, service.spec.annotations.name, None, "removed", note)
-            _mark_if_failed(stack, replaced)
+            _remember_rejected(stack, service.spec, revisions.digest(service.spec), note)
         tx.services.delete(service.id)
         pending.service_ids.append(service.id)
 
 
 def _store_current(
-    tx: WriteTx, service: api.Service, note: RevisionNote, *, failed: bool = False
+    tx: WriteTx, service: api.Service, note: RevisionNote, successor: api.ServiceSpec | None = None
 ) -> list[Revision]:
     """Store the revision that a change replaces with its outcome, and return all revisions."""
     history = service_history.read(tx, service)
     current = history[-1]
     if tx.revisions.get(current.id) is None:
         tx.revisions.create(current)
-    failed = failed or note.cause == RevisionNote.AUTOMATIC_ROLLBACK
-    if failed or service_history.has_failed(tx, service, times.seconds(note.time)):
+    is_undone = note.cause == RevisionNote.AUTOMATIC_ROLLBACK
+    if is_undone or verdict.is_bad(tx, service, times.seconds(note.time), successor):
         history[-1] = tx.revisions.copy(current.id)
         history[-1].failed = True
         tx.revisions.update(history[-1])
     return history
 
 
-def _mark_if_failed(stack: StackHistory, replaced: Revision) -> None:
-    # Until the change was added, the revision that it continues included the failed service too.
-    if replaced.failed:
-        stack_history.mark_failed(stack, replaced)
+def _remember_rejected(
+    stack: StackHistory, spec: api.ServiceSpec, replaced: bytes, note: RevisionNote
+) -> None:
+    """Keep a boot from applying the file of a program again, after a rollback has undone it."""
+    name = spec.annotations.name
+    if note.cause not in ROLLBACKS:
+        stack.rejected.pop(name, None)
+    elif supervisor_programs.identify(spec.annotations) and name not in stack.rejected:
+        stack.rejected[name] = replaced
 
 
 def _remember_state(tx: ReadTx, stack: StackHistory, service: api.Service) -> None:
@@ -210,6 +217,7 @@ def _remember_state(tx: ReadTx, stack: StackHistory, service: api.Service) -> No
 
 def store_stack(tx: WriteTx, stack: StackHistory) -> None:
     """Store a stack's history, and delete the service revisions that it no longer retains."""
+    stack_history.mark_failures(tx, stack)
     stack_history.trim(tx, stack)
     while stack.ByteSize() > _MAX_STACK_BYTES and stack.revisions:
         if not stack_history.drop_oldest(stack):

@@ -13,7 +13,7 @@ from swarmd.store import ReadTx, WriteTx, by
 _FORMAT: Final = 1
 
 
-def is_working(tx: ReadTx, revision: Revision) -> bool:
+def is_proved(tx: ReadTx, revision: Revision) -> bool:
     """Return whether this is the last revision that is recorded to have worked."""
     record = tx.records.get(revision.service_id) or ServiceRecord()
     return record.working_revision == revision.number and record.working_digest == revisions.digest(

@@ -6,12 +6,12 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, services, tasks
+from swarmd.api import labels
 from swarmd.api.protos.revisions_pb2 import GetSecretMatchResponse, Revision, StackHistory
 from swarmd.api.releases import payload_versions
 from swarmd.api.runtime import secret_env
 from swarmd.store import ReadTx, WriteTx, by
-from workers.manager.history import recording, service_history, stack_history
+from workers.manager.history import recording, service_history, stack_history, verdict
 
 _MAX_RETIRED: Final = 200
 _SALT_BYTES: Final = 16
@@ -28,7 +28,7 @@ def of_stack(tx: ReadTx, history: StackHistory) -> Secrets:
 def of_service(tx: ReadTx, service: api.Service, now: float) -> Secrets:
     """Return the secrets of the service's last revision that has not failed, by ID."""
     history = service_history.read(tx, service)
-    if service_history.has_failed(tx, service, now):
+    if verdict.is_bad(tx, service, now):
         history.pop()
     return _used_by(tx, [item for item in history if not item.failed][-1:])
 
@@ -52,13 +52,6 @@ def keep(tx: ReadTx, revision: Revision, current: Secrets) -> Revision:
             reference.secret_id, reference.secret_name = later.id, later.spec.annotations.name
             if reference in secret_env.env_file_references(result.spec).values():
                 secret_env.set_format(reference, expands=_was_expanded(tx, revision, later.id))
-    service = tx.services.get(revision.service_id)
-    # A task that has the service's spec version counts as up to date, whatever its secrets are.
-    if service is not None and any(
-        task.spec_version == revision.spec_version and task.spec.container.secrets != references
-        for task in filter(tasks.is_wanted, tx.tasks.find(by.service(service.id)))
-    ):
-        result.spec_version.index = services.next_spec_version(service)
     return result
 
 

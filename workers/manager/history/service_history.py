@@ -4,22 +4,12 @@ from collections.abc import Iterator
 from typing import Final
 
 from swarmd import api
-from swarmd.api import services, supervisor_programs, tasks
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import dependencies
+from swarmd.api import supervisor_programs, tasks
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote
-from swarmd.api.releases import canaries, revisions, verdicts
-from swarmd.api.replicas import releases
-from swarmd.api.replicas.state import State
-from swarmd.api.replicas.summary import Summary
+from swarmd.api.releases import revisions
 from swarmd.api.settings import options
 from swarmd.store import ReadTx, by
-from workers.manager.history import early_crashes, records
-from workers.manager.placement import unfinished_updates
-from workers.manager.states.facts import facts_of
 
-_PAUSED: Final = api.UpdateStatus.UpdateState.PAUSED
-_START_SECONDS: Final = 2.0  # A script's next update can arrive before any task could be ready.
 _MAX_CHANGES: Final = 20
 _MAX_NAME_CHARS: Final = 100
 
@@ -44,65 +34,6 @@ def find(tx: ReadTx, service_id: str, number: int) -> Revision | None:
     service = tx.services.get(service_id)
     history = stored(tx, service_id) if service is None else read(tx, service)
     return next((revision for revision in history if revision.number == number), None)
-
-
-def has_failed(tx: ReadTx, service: api.Service, now: float) -> bool:
-    """Return whether the current spec has paused its update, or fails and has never worked."""
-    if dependencies.is_restored(service):
-        return False
-    if services.is_job(service):
-        facts = facts_of(tx, service, now)
-        progress = verdicts.evaluate(service, facts.tasks, facts.nodes, facts=facts)
-        return progress.verdict is verdicts.Verdict.FAILED
-    is_paused = canaries.as_update(service).update_status.state == _PAUSED
-    if is_paused:
-        return unfinished_updates.is_unfinished(tx, service, now)
-    if not records.can_have(tx, service) or records.is_working(tx, read(tx, service)[-1]):
-        return False
-    if not any(map(tasks.has_outcome, tx.tasks.find(by.service(service.id)))):
-        return False
-    summary = Summary(facts_of(tx, service, now))
-    return summary.state in (State.FAILING, State.FAILED) and not summary.other_releases
-
-
-def has_only_failed(tx: ReadTx, service: api.Service, now: float) -> bool:
-    """Return whether a change has passed its deployment, but every run of it has failed since."""
-    record = tx.records.get(service.id)
-    if record is None or not record.working_revision or services.rolling_back(service):
-        return False
-    if services.is_job(service):
-        own = tx.tasks.find(by.service(service.id)) if runs.has_failed(service) else ()
-        states = {task.status.state for task in own if releases.has_release(task, service.spec)}
-        has_failed_runs = bool(states) and api.TaskState.COMPLETE not in states
-        is_failing = has_failed_runs and not records.is_working(tx, read(tx, service)[-1])
-    else:
-        is_crashing = early_crashes.began_at(tx, service, record.working_at, now)
-        is_failing = is_crashing and records.is_working(tx, read(tx, service)[-1])
-    if not is_failing:
-        return False
-    current = read(tx, service)[-1]
-    return current.number > 1 and not current.note.restored
-
-
-def is_abandoned(tx: ReadTx, service: api.Service, spec: api.ServiceSpec, now: float) -> bool:
-    """Return whether `spec` replaces a release that never worked, unlike an earlier one."""
-    if has_only_failed(tx, service, now):
-        return not revisions.is_same(service.spec, spec)
-    record = tx.records.get(service.id)
-    if record is None or not record.working_revision or services.is_job(service):
-        return False
-    if services.rolling_back(service) or records.is_working(tx, read(tx, service)[-1]):
-        return False
-    own = tx.tasks.find(by.service(service.id))
-    new = [task for task in own if not releases.is_outdated(task, service)]
-    if any(tasks.is_running(task) or tasks.has_completed(task) for task in new):
-        return False
-    was_tried = any(
-        (task.status.state == api.TaskState.STARTING or task.status.err)
-        and now - tasks.created(task) >= _START_SECONDS
-        for task in new
-    )
-    return was_tried and unfinished_updates.replaces_tasks(tx, service, spec)
 
 
 def is_manual_run_over(tx: ReadTx, service: api.Service) -> bool:

@@ -12,11 +12,12 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import labels, supervisor_programs, times
+from swarmd.api.jobs import runs
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory, StackRevision
-from swarmd.api.releases import canaries, revisions
+from swarmd.api.releases import canaries
 from swarmd.store import ReadTx
 from workers.manager import cluster_settings
-from workers.manager.history import service_history
+from workers.manager.history import service_history, verdict
 
 MAX_GAP_SECONDS: Final = 60.0
 """The longest pause within one revision, for clients that may be making unrelated changes."""
@@ -115,75 +116,65 @@ def drop_oldest(history: StackHistory) -> bool:
     return False
 
 
-def mark_failed(history: StackHistory, failed: Revision) -> None:
-    """Mark the revisions that include a failed revision of a service, unless they have worked.
+def mark_failures(tx: ReadTx, history: StackHistory, current: Iterable[Revision] = ()) -> None:
+    """Derive failures from the stored verdicts of services, and from their `current` bad revisions.
 
-    The programs of a supervisord.conf are released one by one, so a broken one does not fail the
-    revisions that only change others.
+    A revision fails if every service that it changed is bad. One without an outcome also fails if a
+    single service takes it down.
     """
-    is_independent = supervisor_programs.identify(failed.spec.annotations) is not None
-    member = StackRevision.Member(service_id=failed.service_id, revision=failed.number)
-    name = failed.spec.annotations.name
-    for revision in history.revisions:
-        if is_independent and name not in revision.changes:
-            continue
-        if revision.outcome == StackRevision.UNKNOWN and revision.members.get(name) == member:
+    pending = {revision.id: revision for revision in current}
+    for revision in (item for item in history.revisions if not has_failed(item)):
+        changed = revision.changes.keys() & revision.members.keys()
+        has_succeeded = revision.outcome == StackRevision.SUCCEEDED
+        bad = {}
+        for name in changed if has_succeeded else revision.members:
+            key = f"{revision.members[name].service_id}-{revision.members[name].revision}"
+            item = pending.get(key) or tx.revisions.get(key)
+            if item and (key in pending or item.failed):
+                bad[name] = item.spec
+        is_down = any(_affects_stack(bad[name], is_changed=name in changed) for name in bad)
+        if (changed and changed <= bad.keys()) or (is_down and not has_succeeded):
             revision.outcome = StackRevision.FAILED
+
+
+def _affects_stack(spec: api.ServiceSpec, *, is_changed: bool) -> bool:
+    """No deployment waits for a scheduled job. Supervisor's programs change one by one."""
+    is_program = supervisor_programs.identify(spec.annotations) is not None
+    return not runs.has_schedule(api.Service(spec=spec)) and (is_changed or not is_program)
 
 
 def read_with_failures(tx: ReadTx, name: str, now: float) -> StackHistory:
     """Read the history, including the failures of current services, which are not stored yet."""
     history = read(tx, name)
-    for service in list_services(tx, name):
-        if service_history.has_failed(tx, service, now):
-            mark_failed(history, service_history.read(tx, service)[-1])
-        withdraw_success(tx, history, service, now)
+    bad = (service for service in list_services(tx, name) if verdict.is_bad(tx, service, now))
+    mark_failures(tx, history, (service_history.read(tx, service)[-1] for service in bad))
     return history
 
 
-def withdraw_success(tx: ReadTx, history: StackHistory, service: api.Service, now: float) -> None:
-    """Mark the revision that deployed the service's release, if that has only failed since."""
-    if not service_history.has_only_failed(tx, service, now):
-        return
-    name, number = service.spec.annotations.name, service_history.read(tx, service)[-1].number
-    member = StackRevision.Member(service_id=service.id, revision=number)
-    for revision in history.revisions:
-        if name in revision.changes and revision.members.get(name) == member:
-            revision.outcome = StackRevision.FAILED
-
-
-def with_undone(tx: ReadTx, history: Sequence[Revision]) -> list[Revision]:
-    """Return a service's revisions, with those of failed and undone deployments marked as failed.
+def read_service(tx: ReadTx, service: api.Service) -> list[Revision]:
+    """Return a service's revisions. Those that failed with their stack are marked as failed too.
 
     Another service may have caused the failure, but this one cannot be assumed to work without it.
     """
-    result = list(history)
-    stack = tx.stack_histories.get(history_id(stack_of(history[-1].spec))) or StackHistory()
-    for index, (revision, following) in enumerate(pairwise(history)):
+    history = service_history.read(tx, service)
+    stack = tx.stack_histories.get(history_id(stack_of(service.spec))) or StackHistory()
+    for index, (revision, following) in enumerate(pairwise(list(history))):
         member = StackRevision.Member(service_id=revision.service_id, revision=revision.number)
         name = revision.spec.annotations.name
         outcomes = {
             has_failed(item) for item in stack.revisions if item.members.get(name) == member
         }
         if following.note.cause == RevisionNote.STACK_ROLLBACK and outcomes == {True}:
-            result[index] = Revision(failed=True)
-            result[index].MergeFrom(revision)
-    return result
+            history[index] = Revision(failed=True)
+            history[index].MergeFrom(revision)
+    return history
 
 
-def canary_numbers(tx: ReadTx, history: StackHistory, current: Iterable[api.Service]) -> set[int]:
-    """Return the revisions that only started or changed an active canary of these services."""
-    numbers = set()
-    for service in filter(canaries.is_active, current):
-        name, own = service.spec.annotations.name, service_history.read(tx, service)
-        kept = (item.number for item in own if revisions.is_same(item.spec, service.previous_spec))
-        base = max(kept, default=0)
-        for revision in history.revisions:
-            member = revision.members.get(name)
-            is_later = member and member.service_id == service.id and member.revision > base
-            if is_later and revision.note.cause == RevisionNote.CANARY:
-                numbers.add(revision.number)
-    return numbers
+def canary_starts(history: StackHistory, current: Iterable[api.Service]) -> list[StackRevision]:
+    """Return the revisions that gave these services their active canaries."""
+    names = (service.spec.annotations.name for service in current if canaries.is_active(service))
+    changes = ([item for item in history.revisions if name in item.changes] for name in names)
+    return [own[-1] for own in changes if own and own[-1].note.cause == RevisionNote.CANARY]
 
 
 def has_failed(revision: StackRevision) -> bool:

@@ -12,11 +12,11 @@ from swarmd.api import services, tasks, times
 from swarmd.api.lifecycle import breakers, dependencies, moves
 from swarmd.api.networking import private_networks
 from swarmd.api.releases import canaries
-from swarmd.api.replicas import failures, loops
+from swarmd.api.replicas import _observations, failures, loops
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, WriteTx, get_cluster
 from workers.manager import slots
-from workers.manager.history import early_crashes
+from workers.manager.history import builds, early_crashes
 from workers.manager.orchestrators import start_order, versions
 from workers.manager.orchestrators.versions import Purpose
 from workers.manager.placement import affinity, causes, colocation
@@ -131,6 +131,7 @@ def inherit(case: versions.Situation) -> None:
                 getattr(task, name).CopyFrom(getattr(model, name))
     elif _continues_update(case):
         mark_update(task, case.service)
+    builds.instruct(case.tx, case.service, task)
     if case.previous:
         affinity.inherit(task, case.previous)
         start_order.mark_start_reason(task, case.previous, case.service)
@@ -140,9 +141,7 @@ def inherit(case: versions.Situation) -> None:
             loops.inherit(task, case.previous, case.service)
         if case.purpose is Purpose.RESTART or moves.is_for_memory(case.previous):
             loops.inherit_memory_restarts(task, case.previous)
-        seconds = max(case.previous.past.listen_seconds, case.previous.status.listen_seconds)
-        if seconds and case.service.spec.endpoint.ports:
-            task.past.listen_seconds = seconds
+        _observations.inherit(task, case.previous)
 
 
 def _continues_update(case: versions.Situation) -> bool:

@@ -1,4 +1,4 @@
-"""The loop that records the last revision of each service that has worked."""
+"""The loop that records the last revision of each service that has worked, and its build."""
 
 import math
 from collections.abc import Sequence
@@ -17,7 +17,7 @@ from swarmd.api.replicas.summary import Summary
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, ReadTx, Select, Store, Updated, by
-from workers.manager.history import records, service_history
+from workers.manager.history import builds, records, service_history
 from workers.manager.orchestrators.loop import Change, MonotonicLoop
 from workers.manager.placement import unfinished_updates
 from workers.manager.states.facts import facts_of
@@ -38,6 +38,7 @@ class Recorder(MonotonicLoop):
         return (
             Select(api.Service),
             Select(api.Task, {Updated}, self._is_relevant),
+            Select(api.Task, {Updated}, _reports_build),
             Select(api.Node, where=_may_add_support),
         )
 
@@ -59,6 +60,8 @@ class Recorder(MonotonicLoop):
             self.queue(changed.id)
         elif isinstance(changed, api.Node):
             self.queue(*sorted(self._unproven))
+        elif _reports_build(event):
+            self.queue(changed.service_id)
         elif changed.desired_state == api.TaskState.REMOVE:
             self._changes.append(
                 partial(
@@ -82,8 +85,13 @@ class Recorder(MonotonicLoop):
         if (service := tx.services.get(service_id)) is None:
             self._changes += [write] if tx.records.get(service_id) else []
             return
+        if builds.has_news(tx, service):  # That change brings the service here again.
+            self._changes.append(
+                partial(builds.record, service_id=service_id, now=self.clock.now())
+            )
+            return
         revision = service_history.read(tx, service)[-1]
-        if records.is_working(tx, revision):
+        if records.is_proved(tx, revision):
             return
         seconds = (
             _seconds_to_record(tx, service, self.clock.now())
@@ -100,6 +108,10 @@ class Recorder(MonotonicLoop):
     def _check_later(self, service_id: str, seconds: float) -> None:
         pause = len(self.store.view().tasks.find(by.service(service_id))) * _SECONDS_PER_TASK
         self.deadlines.set(service_id, self.clock.monotonic() + max(seconds, pause))
+
+
+def _reports_build(event: Any) -> bool:
+    return bool(event.object.status.build.image_id != event.old.status.build.image_id)
 
 
 def _may_add_support(event: Any) -> bool:

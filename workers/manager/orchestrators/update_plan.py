@@ -22,7 +22,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions, defaults, labels, nodes, services, tasks, times
-from swarmd.api.conditions import UpdateCondition
+from swarmd.api.conditions import TaskCondition, UpdateCondition
 from swarmd.api.lifecycle import moves, node_loss, reloads, task_restarts
 from swarmd.api.replicas import failures, overlap, traits
 from swarmd.api.settings import options
@@ -271,7 +271,7 @@ class Rollout:
         if conditions.stop_reason(task.status) and tasks.impairment(task) is Impairment.UNHEALTHY:
             self._failing[task.id] = tasks.since(task)
         if tasks.is_running(task):
-            self.last_running[task.id] = task
+            self.last_running[task.id] = None if _has_lost_port(task) else task
             if reloads.has_failed(task) or self._crashed_unobserved(task):
                 self._failed[task.id] = None
         elif not tasks.is_terminal(task):
@@ -341,7 +341,7 @@ class Rollout:
             if conditions.is_unhealthy(task.status):
                 self._unhealthy[key] = tasks.name(task)
         elif (tasks.is_serving(task) and reloads.is_pending(task, task.status)) or (
-            tasks.is_wanted(task) and self._is_unconfirmed(task)
+            tasks.is_wanted(task) and (self._is_unconfirmed(task) or _has_lost_port(task))
         ):
             self._in_progress.add(key)
         elif task.status.state >= api.TaskState.RUNNING and not tasks.is_excused(task):
@@ -478,6 +478,11 @@ def starts_first(service: api.Service, occupants: Sequence[api.Task]) -> bool:
     return is_configured and overlap.allows(
         overlap.Occasion.START_FIRST, traits.of_spec(service.spec), *map(traits.of_task, occupants)
     )
+
+
+def _has_lost_port(task: api.Task) -> bool:
+    """Return whether a running task counts as starting, until it serves the port or fails."""
+    return tasks.is_running(task) and TaskCondition.LOST_PORT.holds(task.status)
 
 
 def _was_cancelled(task: api.Task) -> bool:

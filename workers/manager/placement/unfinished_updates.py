@@ -10,6 +10,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import defaults, services, tasks
 from swarmd.api.lifecycle import stopping, task_restarts
+from swarmd.api.releases import _builds
 from swarmd.api.replicas._proof import has_worked
 from swarmd.api.replicas.summary import Summary
 from swarmd.api.settings import options
@@ -67,6 +68,7 @@ def has_same_tasks(first: api.ServiceSpec, second: api.ServiceSpec) -> bool:
         first.task == second.task
         and first.endpoint == second.endpoint
         and options.task_settings(first) == options.task_settings(second)
+        and not _builds.is_rebuilt(first, second)
     )
 
 

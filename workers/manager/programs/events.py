@@ -10,7 +10,7 @@ from swarmd.api.protos.programs_pb2 import ProgramEvent
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackRevision
 from swarmd.store import ReadTx, by
 from workers.manager.access import audit
-from workers.manager.history import service_history, stack_history
+from workers.manager.history import stack_history
 from workers.manager.journal.entries import Category
 
 _COMMANDS: Final = ("exec", "copy", audit.REQUESTED)
@@ -83,7 +83,7 @@ def _entries(tx: ReadTx, service: api.Service) -> Iterator[tuple[JournalEntry, C
     for category in Category:
         yield from ((entry, category) for entry in stored(category.owner_id(service.id)))
     yield from ((entry, Category.CHANGE) for entry in stored(service.id) if entry.what in _COMMANDS)
-    for revision in stack_history.with_undone(tx, service_history.read(tx, service)):
+    for revision in stack_history.read_service(tx, service):
         yield _describe_revision(tx, revision), Category.CHANGE
 
 

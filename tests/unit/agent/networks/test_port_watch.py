@@ -5,6 +5,7 @@ import contextlib
 from functools import partial
 
 from swarmd import api
+from swarmd.api.replicas import _observations
 from swarmd.concurrency import Watched, background
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
@@ -41,8 +42,11 @@ class Host:
     async def agent(self):
         self.task.status.timestamp.FromSeconds(self.started_at)
         watch = PortWatch(Watched(RoutingView()), self, self.dirs, SimulatedClock())
-        setters = (partial(setattr, self.task.status, name) for name in ("err", "listen_seconds"))
-        reports = watch.watch(self.task, *setters)
+        reports = watch.watch(
+            self.task,
+            partial(setattr, self.task.status, "err"),
+            partial(_observations.merge, self.task.status),
+        )
         async with background(watch.run()), background(reports):
             await asyncio.sleep(1)
             yield

@@ -13,7 +13,6 @@ from docker.utils import parse_repository_tag
 from swarmd import api
 from swarmd.api import defaults, networks, tasks, times
 from swarmd.api.enums import enum_name
-from swarmd.api.labels import IMAGE_ID, STACK_IMAGE
 from swarmd.api.lifecycle import health_checks
 from swarmd.api.scheduling import resources
 from swarmd.state import engine_bridges
@@ -26,7 +25,7 @@ OWNER_LABEL: Final = engine_bridges.OWNER_LABEL
 TASK_LABEL: Final = "com.docker.swarm.task"
 TASK_ID_LABEL: Final = "com.docker.swarm.task.id"
 BUILD_LABEL: Final = "swarmd.build"
-"""Has the same value on the containers that must run the same build of a tag."""
+"""Marks a container of a local build."""
 _IMAGE_ID: Final = re.compile(r"(sha256:)?[0-9a-f]{64}")
 _DRIVERS: Final = {"host": "host", "null": "none", "bridge": "bridge"}
 _NANO: Final = 1_000_000_000
@@ -113,17 +112,7 @@ def labels(task: api.Task, spec: api.ContainerSpec, owner: str) -> dict[str, str
         "com.docker.swarm.service.name": task.service_annotations.name,
         OWNER_LABEL: owner,
     }
-    if key := build_key(task):
-        system_labels[BUILD_LABEL] = key
     return {**spec.labels, **task.annotations.labels, **system_labels}
-
-
-def build_key(task: api.Task) -> str:
-    """Identify the deployment or restart that has chosen a replica's local build, if any."""
-    service, tag = task.service_annotations.labels, task.spec.container.image
-    if IMAGE_ID not in service or tag != service.get(STACK_IMAGE) or task.HasField("job_iteration"):
-        return ""
-    return f"{task.service_id}/{task.spec.force_update}/{service[IMAGE_ID]}"
 
 
 def environment(task: api.Task, spec: api.ContainerSpec, secrets: Mapping[str, str]) -> list[str]:

@@ -23,7 +23,6 @@ from workers.agent.executors.docker import (
     compose_guard,
     container,
     exec_process,
-    images,
     mounts,
     outages,
     output,
@@ -37,10 +36,10 @@ from workers.agent.executors.docker.dns.task_dns import TaskDns
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import ConflictError, EngineLostError
 from workers.agent.executors.docker.files import TaskFiles
+from workers.agent.executors.docker.local_builds import LocalBuilds
 from workers.agent.executors.docker.networks import BridgeNetworks
 from workers.agent.executors.docker.outages import Progress
 from workers.agent.executors.docker.processes import ContainerProcesses
-from workers.agent.executors.docker.pulled_images import PulledImages
 from workers.agent.executors.docker.requirements import EngineFeatures
 from workers.agent.executors.docker.run_markers import RunMarker, run_id
 from workers.agent.executors.docker.state import ContainerState
@@ -76,7 +75,7 @@ class ControllerContext:
     dirs: TaskDirs
     processes: ContainerProcesses
     path_calls: PathCalls
-    images: PulledImages
+    builds: LocalBuilds
     owner: str
     clock: Clock
     node: Callable[[], api.Node]
@@ -222,6 +221,9 @@ class DockerController:
         except GoneError:
             return api.ContainerStatus()
 
+    async def build(self) -> api.TaskStatus.Build | None:
+        return await self._context.builds.describe(self._task, self._name)
+
     async def exited_at(self) -> float:
         current = await self._state()
         return current.finished[0] + current.finished[1] / 1e9 if current.has_exited else 0.0
@@ -300,8 +302,7 @@ class DockerController:
         if paths := mounts.host_paths(spec, self._dependencies.volumes):
             await self._calls.run(probe, paths)  # A container that waits for one cannot be removed.
         if not (await self._exists() and await self._reuse_container(spec)):
-            async with self._context.images.provide(spec):
-                spec.image = await images.choose_build(self._engine, self._task)
+            async with self._context.builds.provide(self._task, spec):
                 with self._context.networks.reserve(self._dependencies.networks):
                     for network in self._dependencies.networks:
                         await self._context.networks.ensure(network)

@@ -22,7 +22,7 @@ from swarmd.state.dns_clients import DnsClients
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.artifacts.managers import Managers
-from workers.agent.executors import Dependencies, FindUnusedImages
+from workers.agent.executors import Dependencies
 from workers.agent.executors.docker import container, description, ownership, requirements
 from workers.agent.executors.docker.attachment import AttachmentController
 from workers.agent.executors.docker.cluster_socket import ClusterSockets, find_engine_api
@@ -31,6 +31,7 @@ from workers.agent.executors.docker.description_cache import DescriptionCache
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import PARSE_ERRORS, describe_invalid_response
 from workers.agent.executors.docker.files import TaskFiles
+from workers.agent.executors.docker.local_builds import LocalBuilds
 from workers.agent.executors.docker.networks import BridgeNetworks
 from workers.agent.executors.docker.processes import ContainerProcesses
 from workers.agent.executors.docker.pulled_images import PulledImages
@@ -85,6 +86,8 @@ class DockerExecutor:
         self._restart_guard = RestartGuard(self._engine, abandoned, clock)
         self._networks = BridgeNetworks(self._engine, self._owner)
         self.images = PulledImages(self._engine, state_dir, self.image_directories, clock)
+        self.builds = LocalBuilds(self._engine, self.images, self._owner, clock)
+        self._engine.on_connect(self.builds.wake)
         engine_api = find_engine_api(config) if config and self._is_local else None
         self._context = ControllerContext(
             engine=self._engine,
@@ -95,7 +98,7 @@ class DockerExecutor:
             dirs=TaskDirs(state_dir),
             processes=ContainerProcesses(state_dir, address),
             path_calls=PathCalls(clock),
-            images=self.images,
+            builds=self.builds,
             owner=self._owner,
             clock=clock,
             node=lambda: self._node,
@@ -165,8 +168,10 @@ class DockerExecutor:
         uses_containerd = "io.containerd.snapshotter" in str(info.get("DriverStatus"))
         return [root, root / "volumes", *([_CONTAINERD_ROOT] if uses_containerd else [])]
 
-    async def clean_images(self, find_unused: FindUnusedImages, reclaimer: Reclaimer) -> None:
-        await self.images.run(find_unused, reclaimer)
+    async def clean_images(self, managers: Managers, reclaimer: Reclaimer) -> None:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self.images.run(managers.unused_images, reclaimer))
+            group.create_task(self.builds.run(managers.sort_builds))
 
     async def free_images(self, managers: Managers, shortage: Shortage) -> None:
         await self.images.free(managers, shortage)
@@ -182,6 +187,7 @@ class DockerExecutor:
     def _on_remove(self, task_id: str) -> None:
         self._known.discard(task_id)
         self.images.wake()
+        self.builds.wake()
         self._on_reset(task_id)
 
     def _on_reset(self, task_id: str) -> None:

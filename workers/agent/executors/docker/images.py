@@ -15,12 +15,11 @@ from typing import Any, Final
 
 from docker.utils import parse_repository_tag
 
-from swarmd import api, docker_objects, registry_login
-from swarmd.api import labels
+from swarmd import registry_login
 from swarmd.artifacts.limits import NoSpaceError
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
-from workers.agent.executors.docker.container import BUILD_LABEL, build_key, is_image_id
+from workers.agent.executors.docker.container import is_image_id
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.stream import json_lines
 from workers.agent.executors.errors import (
@@ -61,28 +60,6 @@ async def pull(
         )
         return False
     return True
-
-
-async def choose_build(engine: Engine, task: api.Task) -> str:
-    """Return the task's tag, or the ID of its predecessors' image if the tag has moved since.
-
-    Raise RejectedError if the tag in the stack's file names a replaced build on this node.
-    """
-    image, service = task.spec.container.image, task.service_annotations
-    key, replaced = build_key(task), docker_objects.replaced_images(service)
-    if not (key or replaced) or image != service.labels.get(labels.STACK_IMAGE):
-        return image
-    found = await engine.call(lambda client: client.inspect_image(image))  # type: ignore[no-untyped-call]
-    filters = {"label": [f"{BUILD_LABEL}={key}"]}
-    for item in await engine.call(lambda client: client.containers(all=True, filters=filters)):
-        if item["ImageID"] != found["Id"] and await _exists_locally(engine, item["ImageID"]):
-            return str(item["ImageID"])
-    if docker_objects.short_id(found["Id"]) in replaced:
-        raise RejectedError(
-            f"image: {image}: a deployment has replaced this node's build: copy the new one with"
-            " `docker save` and `docker load`, or deploy from this node to return to it"
-        )
-    return image
 
 
 async def _exists_locally(engine: Engine, image: str) -> bool:

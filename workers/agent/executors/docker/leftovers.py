@@ -3,8 +3,8 @@
     python -m workers.agent.executors.docker.leftovers list|stop|remove STATE_DIR
 
 `list` prints the IDs of the running containers, and `stop` stops each gracefully. `remove` also
-deletes the containers and their files. This is a separate program because the CLI must not import
-the `workers` package.
+deletes the containers, their files and the node's tags. This is a separate program because the CLI
+must not import the `workers` package.
 """
 
 import contextlib
@@ -21,7 +21,7 @@ from docker.errors import APIError
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import mark_shutdown
 from swarmd.system.commands import CommandError
-from workers.agent.executors.docker import networks, ownership, state
+from workers.agent.executors.docker import local_builds, networks, ownership, state
 from workers.agent.executors.docker.container import OWNER_LABEL, TASK_ID_LABEL
 from workers.agent.executors.docker.engine import connect
 from workers.agent.executors.docker.errors import (
@@ -87,6 +87,14 @@ def _stop_all(address: str, owner: str, tasks_dir: Path, *, remove: bool) -> Non
                 for user in client.containers(all=True, filters={"network": [network["Name"]]}):
                     client.disconnect_container_from_network(user["Id"], network["Name"])
                 networks.remove(client, network)
+            _release_builds(client, local_builds.repository(owner))
+
+
+def _release_builds(client: APIClient, repository: str) -> None:
+    for image in client.images(repository):
+        for name in (name for name in image["RepoTags"] if name.startswith(f"{repository}:")):
+            with contextlib.suppress(APIError):  # Another container may use the image.
+                client.remove_image(name)
 
 
 def _stop(client: APIClient, tasks_dir: Path, remove: bool, container: str) -> None:

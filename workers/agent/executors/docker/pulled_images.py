@@ -65,22 +65,27 @@ class PulledImages:
         self._loop: ReconcileLoop | None = None
 
     @contextlib.asynccontextmanager
-    async def provide(self, spec: api.ContainerSpec) -> AsyncIterator[None]:
-        """Pull the spec's image if necessary, and keep it until the block has its container."""
+    async def provide(self, spec: api.ContainerSpec) -> AsyncIterator[bool]:
+        """Pull the spec's image if necessary, and keep it until the block has its container.
+
+        Yield whether a registry has just provided it.
+        """
         image = full_name(spec.image)
         async with self._lock:
             self._reserved.append(identifier(image))
         try:
+            is_pulled = False
             if await images.needs_pull(self._engine, image):
-                before = await self._list()
+                before, login = await self._list(), spec.pull_options.registry_auth
                 with_room = partial(self._reclaimer.with_room, self._directories())
-                if await images.pull(
-                    self._engine, image, spec.pull_options.registry_auth, with_room
-                ):
+                if is_pulled := await images.pull(self._engine, image, login, with_room):
                     await self._record(image, before)
-            yield
+            yield is_pulled
         finally:
             self._reserved.remove(identifier(image))
+
+    def has_pulled(self, image_id: str) -> bool:
+        return image_id in self._names
 
     async def run(self, find_unused: FindUnusedImages, reclaimer: Reclaimer) -> None:
         """Remove unused images until cancelled."""

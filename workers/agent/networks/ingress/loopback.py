@@ -37,7 +37,7 @@ def check_port(
     """Return why a port is unreachable, "" if it is reachable, or None if it is not open yet."""
     if not (matches := find_listeners(task, port, listeners)):
         return None
-    number, protocol = target_port(task, port), _protocol(port)
+    number = target_port(task, port)
     is_direct = shares_host_network(task) and (
         port.publish_mode == api.PortConfig.HOST or port.published_port == number
     )
@@ -45,5 +45,17 @@ def check_port(
     needed = binding if is_direct and binding.startswith("127.") else ANY_ADDRESS
     if any(not item.is_loopback or item.address == needed for item in matches):
         return ""
-    published = f"{port.published_port or number}/{protocol}"
-    return TaskCondition.LOOPBACK_ONLY.text(matches[0].address or "::1", published, needed)
+    published = f"{port.published_port or number}/{_protocol(port)}"
+    condition = TaskCondition.LOST_PORT if is_owed(task, port) else TaskCondition.LOOPBACK_ONLY
+    return condition.text(matches[0].address or "::1", published, needed)
+
+
+def port_name(port: api.PortConfig) -> str:
+    """Identify a published port across releases, which may change its target."""
+    return f"{port.published_port or port.target_port}/{_protocol(port)}"
+
+
+def is_owed(task: api.Task, port: api.PortConfig) -> bool:
+    """Return whether the task's predecessor served a port, and the task has yet to."""
+    name = port_name(port)
+    return name in task.past.served_ports and name not in task.status.served_ports

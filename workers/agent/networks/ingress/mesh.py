@@ -13,7 +13,7 @@ from swarmd import api
 from swarmd.api import conditions, networks, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.clock import Clock
-from swarmd.concurrency import Watched, cancel_and_wait, time_limit
+from swarmd.concurrency import Watched, background, cancel_and_wait, time_limit
 from swarmd.logs import fields, get_logger
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.networks.host import NetworkHost
@@ -124,7 +124,10 @@ class RoutingMesh(TrafficRouter):
             await self._balancer.wait_installed(network_ids)
 
     async def wait_listening(self, task: api.Task) -> str:
-        return await readiness.wait_listening(task, self._view, self._host, self._clock)
+        error = await readiness.wait_listening(task, self._view, self._host, self._clock)
+        if error or not readiness.has_predecessor(task, self._view.value):
+            return error
+        return await self._port_watch.wait_served(task)
 
     def forwards_to(self, task: api.Task) -> bool:
         is_published = any(
@@ -148,8 +151,11 @@ class RoutingMesh(TrafficRouter):
                 return
 
     async def watch_ports(
-        self, task: api.Task, report: Callable[[str], None], on_listen: Callable[[float], None]
-    ) -> None:
+        self,
+        task: api.Task,
+        report: Callable[[str], None],
+        observe: Callable[[api.TaskStatus], None],
+    ) -> str:
         closed = (TaskCondition.NOT_LISTENING, TaskCondition.AWAITS_LISTENER)
         listener_error = task.status.err if any(item.holds(task.status) for item in closed) else ""
 
@@ -161,11 +167,15 @@ class RoutingMesh(TrafficRouter):
         if self._ports and not self._has_new_task():
             self._loop.wake()
         self._last_start = self._clock.monotonic()
-        async with asyncio.TaskGroup() as group:
-            if task.endpoint.ports:
-                group.create_task(self._port_watch.watch(task, update, on_listen))
+
+        async def follow_conflicts() -> None:
             async for _ in self._port_errors:
                 update(listener_error)
+
+        if not task.endpoint.ports:
+            await follow_conflicts()
+        async with background(follow_conflicts()):
+            return await self._port_watch.watch(task, update, observe)
 
     def _has_new_task(self) -> bool:
         return self._clock.monotonic() < self._last_start + _STARTUP_SECONDS

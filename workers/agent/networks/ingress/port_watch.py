@@ -24,6 +24,8 @@ from workers.agent.networks.isolation.bound_ports import bind_address
 from workers.agent.networks.view import RoutingView
 
 CLOSED_SECONDS: Final = 30.0
+LOOPBACK_SECONDS: Final = 10.0
+"""How long a replacement may listen only on loopback, as some databases do while they start."""
 _CHECK_SECONDS: Final = 10.0
 _MIN_INTERVAL: Final = 0.1
 _MAX_INTERVAL: Final = 30.0
@@ -74,13 +76,34 @@ class PortWatch:
                 if not all(map(self._host.is_held, listeners)):
                     closed.set()
 
+    async def wait_served(self, task: api.Task) -> str:
+        """Wait briefly until the task serves its predecessor's TCP ports. Return any lost port."""
+        deadline = self._clock.monotonic() + LOOPBACK_SECONDS
+        while task.past.served_ports:
+            if (listeners := await self._host.task_listeners(task)) is None:
+                break
+            errors = self._check_addresses(task, listeners)
+            has_all = all(
+                error == "" or (error is None and port.protocol != port.TCP)
+                for port, error in zip(task.endpoint.ports, errors, strict=True)
+                if loopback.is_owed(task, port)
+            )
+            if has_all or self._clock.monotonic() >= deadline:
+                return _find_lost(errors)
+            await self._clock.sleep(_MIN_INTERVAL)
+        return ""
+
     async def watch(
-        self, task: api.Task, report: Callable[[str], None], on_listen: Callable[[float], None]
-    ) -> None:
-        """Report the task's error, or "", and the time that it took to listen, until cancelled."""
+        self,
+        task: api.Task,
+        report: Callable[[str], None],
+        observe: Callable[[api.TaskStatus], None],
+    ) -> str:
+        """Report the task's error, or "", and its open ports. Return an error that fails it."""
         opened, interval = _OpenedPorts(task, self._dirs), _MIN_INTERVAL
         was_reported = TaskCondition.NOT_LISTENING.holds(task.status)
         deadline = -math.inf if was_reported else math.inf
+        lost_deadline = math.inf
         # A task that is adopted may have been listening for days.
         age = min(max(0.0, self._clock.now() - times.seconds(task.status.timestamp)), _ADOPTED_AGE)
         started_at = self._clock.monotonic() - age
@@ -93,8 +116,18 @@ class PortWatch:
             ]
             numbers = {item.port for item in own if item.protocol == "tcp"}
             now = self._clock.monotonic()
+            errors = self._check_addresses(task, own)
+            observed = api.TaskStatus(
+                served_ports=[
+                    loopback.port_name(port)
+                    for port, error in zip(task.endpoint.ports, errors, strict=True)
+                    if error == ""
+                ]
+            )
             if numbers and not opened.numbers and now - started_at < _MAX_START_SECONDS:
-                on_listen(max(_MIN_INTERVAL, now - started_at))
+                observed.listen_seconds = max(_MIN_INTERVAL, now - started_at)
+            task.status.served_ports[:] = {*task.status.served_ports, *observed.served_ports}
+            observe(observed)
             opened.add(numbers)
             closed = await self._find_closed(task, opened.numbers - numbers)
             deadline = min(deadline, now + CLOSED_SECONDS) if closed else math.inf
@@ -102,9 +135,13 @@ class PortWatch:
                 error = TaskCondition.NOT_LISTENING.text(min(closed))
             else:
                 error = "" if opened.numbers else await self._check_start(task, now - started_at)
-            errors = self._check_addresses(task, own)
-            report(next(filter(None, (error, *errors)), ""))
-            interval = min(interval, _MAX_CLOSED_INTERVAL if closed or error else _MAX_INTERVAL)
+            lost = _find_lost(errors)
+            lost_deadline = min(lost_deadline, now + LOOPBACK_SECONDS) if lost else math.inf
+            if now >= lost_deadline:
+                return lost
+            report(next(filter(None, (lost, error, *errors)), ""))
+            limit = _MAX_CLOSED_INTERVAL if closed or error else _MAX_INTERVAL
+            interval = min(interval, limit, lost_deadline - now)
             is_settled = all(item == "" for item in errors)
             has_closed = await self._wait(own, None if is_settled else interval)
             interval = _MIN_INTERVAL if has_closed else interval * _BACKOFF_FACTOR
@@ -146,3 +183,7 @@ class PortWatch:
         finally:
             del self._held[closed]
         return closed.is_set()
+
+
+def _find_lost(errors: Sequence[str | None]) -> str:
+    return next(filter(TaskCondition.LOST_PORT.is_text, filter(None, errors)), "")

@@ -77,7 +77,7 @@ async def wait_listening(
     }
     allowed = allowed_seconds(task)
     deadline = clock.monotonic() + (allowed or _TIMEOUT)
-    while ports and _has_predecessor(task, view.value):
+    while ports and has_predecessor(task, view.value):
         if (listening := host.listening_ports(pid)) is None or ports & listening:
             break
         if clock.monotonic() >= deadline:
@@ -86,7 +86,7 @@ async def wait_listening(
     return ""
 
 
-def _has_predecessor(task: api.Task, view: RoutingView) -> bool:
+def has_predecessor(task: api.Task, view: RoutingView) -> bool:
     """Return whether another task serves the same slot, or the same node in a global service."""
     return any(
         other.id != task.id and (other.slot or other.node_id) == (task.slot or task.node_id)

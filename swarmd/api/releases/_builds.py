@@ -1,0 +1,50 @@
+"""The identity of a local build, which is a label of its spec. This is not part of the Python API.
+
+A local build is an image that a node has under a tag, and cannot pull.
+"""
+
+from swarmd import api
+from swarmd.api import labels
+from swarmd.api.runtime import images
+
+
+def is_movable(image: str) -> bool:
+    """Return whether the image is a tag, which a build can move to another image."""
+    is_tag = not images.is_host(image) and not images.is_pinned(image)
+    return is_tag and not image.startswith("sha256:") and images.is_image_name(image)
+
+
+def recorded(service: api.Annotations, image: str) -> str:
+    """Return the ID of the build that is recorded for this tag, or ""."""
+    if labels.IMAGE_ID not in service.labels:
+        return ""
+    # A manager before 0.8.0 keeps the label if an update names another image.
+    tag = service.labels.get(labels.IMAGE_TAG) or service.labels.get(labels.STACK_IMAGE, "")
+    is_own = images.identifier(tag) == images.identifier(image)
+    return service.labels[labels.IMAGE_ID] if is_own else ""
+
+
+def of_spec(spec: api.ServiceSpec) -> str:
+    return recorded(spec.annotations, spec.task.container.image)
+
+
+def of_task(task: api.Task) -> str:
+    return recorded(task.service_annotations, task.spec.container.image)
+
+
+def record(service: api.Annotations, image: str, image_id: str) -> None:
+    """Record the build of a tag."""
+    service.labels[labels.IMAGE_ID] = image_id
+    service.labels.pop(labels.IMAGE_TAG, None)
+    if not recorded(service, image):
+        service.labels[labels.IMAGE_TAG] = image
+
+
+def is_rebuilt(first: api.ServiceSpec, second: api.ServiceSpec) -> bool:
+    """Return whether the specs have the same tag, but have recorded different builds of it."""
+    builds = {of_spec(first), of_spec(second)} - {""}
+    return len(builds) > 1 and has_same_image(first, second)
+
+
+def has_same_image(first: api.ServiceSpec, second: api.ServiceSpec) -> bool:
+    return len({images.identifier(spec.task.container.image) for spec in (first, second)}) == 1

@@ -1,0 +1,80 @@
+"""Choose the revision that a stack returns to, if the rollback names none."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from swarmd import api
+from swarmd.api.lifecycle import manual_changes
+from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
+from swarmd.api.releases import revisions
+from swarmd.errors import FailedPreconditionError
+from swarmd.store import ReadTx
+from workers.manager.control import restore
+from workers.manager.history import secret_rotation, stack_history
+
+_SERVICE_ROLLBACKS: Final = (RevisionNote.ROLLBACK, RevisionNote.AUTOMATIC_ROLLBACK)
+
+
+def choose(tx: ReadTx, history: StackHistory) -> int:
+    """Return the newest good revision whose restoration changes something.
+
+    The rollback of a change that has failed or is already undone goes no further than the last good
+    revision. Raise FailedPreconditionError if there is none.
+    """
+    name, known = history.name, history.revisions
+    if (first := stack_history.before_last_deployment(known)) is None:
+        problem = f"stack {name} has no earlier revision to roll back to"
+        if any(map(stack_history.has_failed, known[:-1])):
+            problem += (
+                f" that worked: see `swarmctl stack history {name}`, and choose one with --to"
+            )
+        raise FailedPreconditionError(problem)
+    is_undone = known[-1].note.cause in _SERVICE_ROLLBACKS
+    ends_canary = known[-1].note.cause == RevisionNote.CANARY or (
+        known[-1].note.restored and known[-2].note.cause == RevisionNote.CANARY
+    )
+    if is_undone or ends_canary or stack_history.has_failed(known[-1]):
+        return first.number
+    good = (
+        item
+        for item in reversed(known)
+        if item.number <= first.number and item.members and not stack_history.has_failed(item)
+    )
+    return next((item for item in good if _changes(tx, history, item)), first).number
+
+
+def after_failure(history: StackHistory, changed: Iterable[api.Service]) -> StackRevision | None:
+    """Return the revision to restore if a deployment fails. It has no canary that this one ends."""
+    starts = stack_history.canary_starts(history, changed)
+    return stack_history.last_working([item for item in history.revisions if item not in starts])
+
+
+def replicas_at(tx: ReadTx, history: StackHistory, target: StackRevision) -> dict[str, int]:
+    """Return the earlier replica counts, if later files have changed nothing else.
+
+    The rollback of a release keeps the capacity. So does a service that an operator has scaled.
+    """
+    if target.members != history.revisions[-1].members:
+        return {}
+    counts: dict[str, int] = {}
+    for revision in reversed(history.revisions):
+        if revision.number > target.number:
+            counts.update(revision.replicas_before)
+    for service in stack_history.list_services(tx, history.name):
+        if manual_changes.scale_of(service.spec).replicas != service.deployed_scale.replicas:
+            counts.pop(service.spec.annotations.name, None)
+    return counts
+
+
+def _changes(tx: ReadTx, history: StackHistory, target: StackRevision) -> bool:
+    members = restore.members_of(tx, target, secret_rotation.of_stack(tx, history))
+    current = {
+        service.spec.annotations.name: service
+        for service in stack_history.list_services(tx, history.name)
+    }
+    if members.keys() != current.keys():
+        return True
+    counts = replicas_at(tx, history, target).items()
+    return any(current[name].deployed_scale.replicas != count for name, count in counts) or not all(
+        item and revisions.is_same(item.spec, current[name].spec) for name, item in members.items()
+    )
