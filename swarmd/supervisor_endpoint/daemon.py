@@ -10,7 +10,6 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
-from pathlib import Path
 from typing import Any, Final
 
 from supervisor.options import EventListenerPoolConfig
@@ -343,7 +342,7 @@ class Daemon(Supervisor):  # type: ignore[misc]
             raise SwarmError(refusal)
 
     def apply_files(self, *, keeps_names: bool) -> str:
-        """Store the files' programs, and return what only a deployment applies, or ""."""
+        """Store the files' programs, and return what was not applied, or ""."""
         stack, cluster = self._read(), self.cluster
         specs = _comparable(cluster.call(partial(operations.preview, stack=stack)))
         deployed = _comparable(self._deployed())
@@ -360,10 +359,13 @@ class Daemon(Supervisor):  # type: ignore[misc]
             if service.spec.annotations.name not in specs
             and supervisor_programs.identify(service.spec.annotations)
         ]
-        if keeps_names and (changed or removed) and self._has_rejected_files(removed):
-            raise SwarmError(
-                "a rollback has undone them; `supervisorctl update` applies them again"
-            )
+        rejected = set[str]()
+        if keeps_names and (changed or removed):
+            changes = {name: specs.get(name) for name in (*changed, *_names(removed))}
+            find = partial(operations.find_rejected, stack=self._settings.stack, changes=changes)
+            rejected = cluster.call(find)
+            changed = {name: spec for name, spec in changed.items() if name not in rejected}
+            removed = [item for item in removed if item.spec.annotations.name not in rejected]
         # As in an update, the changed groups get processes without a past.
         self._groups.hidden = dict.fromkeys(programs.by_group(changed.values()), math.inf)
         self._groups.update()
@@ -380,33 +382,18 @@ class Daemon(Supervisor):  # type: ignore[misc]
             self._groups.hidden.clear()
             self._groups.update()
         assert self._source is not None
-        return self._describe_fixed(self._source)
-
-    def _has_rejected_files(self, removed: list[api.Service]) -> bool:
-        """Return whether the stack's last change is a rollback that is newer than every edit."""
-        assert self._source is not None
-        since = self.cluster.call(partial(operations.rolled_back_at, stack=self._settings.stack))
-        paths = list(map(Path, self._source.config.files))
-        if removed:  # A deleted file shows only in its directory, which other files also change.
-            paths += {path.parent for path in paths[1:]} - {paths[0].parent}
-        try:
-            return all(_changed_at(path) < since for path in paths)
-        except OSError:
-            return False
+        notes = [self._describe_fixed(self._source)]
+        if rejected:
+            notes.append(
+                f"the changes to {', '.join(sorted(rejected))} were not applied, because a rollback"
+                " has undone them; `supervisorctl update` applies them again"
+            )
+        return "; ".join(filter(None, notes))
 
     def drop_dependencies(self) -> None:
         if any(labels.DEPENDS_ON in spec.annotations.labels for spec in self._deployed()):
             drop = partial(operations.drop_dependencies, stack=self._settings.stack)
             self.cluster.change(drop, _names(self.cluster.services.values()), is_large=True)
-
-
-def _changed_at(path: Path) -> float:
-    """Return when a file last changed, or a link on the way to it."""
-    moment = path.stat().st_ctime  # This raises OSError for a loop of links.
-    for link in filter(Path.is_symlink, (path, *path.parents)):
-        target = link.parent.resolve() / link.readlink() / path.relative_to(link)
-        moment = max(moment, link.lstat().st_ctime, _changed_at(target))
-    return moment
 
 
 def _names(services: Iterable[api.Service]) -> list[str]:

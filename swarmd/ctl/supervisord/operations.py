@@ -11,7 +11,7 @@ from random import SystemRandom
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import labels, supervisor_programs, tasks, times
+from swarmd.api import labels, supervisor_programs, tasks
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import (
     Deployment,
@@ -19,7 +19,7 @@ from swarmd.api.protos.deployments_pb2 import (
     StartOperationRequest,
 )
 from swarmd.api.protos.revisions_pb2 import ListStackRevisionsRequest, RevisionNote
-from swarmd.api.releases import deployments
+from swarmd.api.releases import deployments, revisions
 from swarmd.api.replicas import failures, slots
 from swarmd.api.settings import kinds
 from swarmd.ctl.client.connection import Control
@@ -142,13 +142,20 @@ async def list_specs(control: Control, stack: str) -> dict[str, api.ServiceSpec]
     return {name: service.spec for name, service in members.items()}
 
 
-async def rolled_back_at(control: Control, stack: str) -> float:
-    """Return the time of the stack's last change if that was a rollback, or else 0."""
+async def find_rejected(
+    control: Control, stack: str, changes: Mapping[str, api.ServiceSpec | None]
+) -> set[str]:
+    """Return the names of those changes that a rollback has undone. None stands for a removal."""
     request = ListStackRevisionsRequest(name=stack)
-    for revision in (await call_releases(control, "ListStackRevisions", request)).revisions[-1:]:
-        if revision.note.cause in _ROLLBACKS:
-            return times.seconds(revision.note.time)
-    return 0.0
+    history = await call_releases(control, "ListStackRevisions", request)
+    last = history.revisions[-1]
+    if last.note.cause in _ROLLBACKS and not history.rejected:  # A manager before 0.8.0 made it.
+        return set(changes).intersection(last.changes)
+    return {
+        name
+        for name, spec in changes.items()
+        if history.rejected.get(name) == (revisions.digest(spec) if spec else b"")
+    }
 
 
 async def add(control: Control, stack: Stack, *, stopped: bool = False) -> None:
