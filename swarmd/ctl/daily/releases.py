@@ -15,6 +15,7 @@ from swarmd.ctl.commands.stack.releases import roll_back_stack
 from swarmd.ctl.json_client import complete_names, names_argument
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped
+from swarmd.ctl.rollout import unmanaged_code
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.stacks.removal import remove
 from swarmd.ctl.supervisord import detection
@@ -76,6 +77,8 @@ async def rollback(
         return status
     outcome = "Did not finish rolling back" if status else "Rolled back"
     echo_wrapped(f"{outcome} {match.name} to {target}", err=bool(status))
+    if not status and (note := unmanaged_code.describe_rollback(item.service for item in changes)):
+        echo_wrapped(note)
     return status
 
 

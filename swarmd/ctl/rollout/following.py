@@ -11,6 +11,7 @@ import click
 from swarmd import api
 from swarmd.api.display.next_run import format_next_run
 from swarmd.api.jobs import runs
+from swarmd.api.program_names import name_of
 from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.releases import deployments
@@ -27,6 +28,7 @@ from swarmd.ctl.client.reconnection import optional
 from swarmd.ctl.client.resolve import list_named
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout import reporting as output
+from swarmd.ctl.rollout import unmanaged_code
 from swarmd.ctl.rollout.advice import fetch_log_tail
 from swarmd.ctl.rollout.advisor import Advisor, warn_of_node_problems
 from swarmd.ctl.rollout.options import Options
@@ -85,7 +87,22 @@ async def follow(control: Control, deployment: Deployment, options: Options) -> 
     if not options.detach:
         await warn_of_node_problems(control, [member.service_id for member in result.members])
     output.show_outcome(result, options)
+    if note := await _describe_code(control, result):
+        options.remark(note)
     return 0 if result.state in (Deployment.SUCCEEDED, Deployment.RUNNING) else 1
+
+
+async def _describe_code(control: Control, deployment: Deployment) -> str:
+    """Return a note if a deployment or rollback may seem to have changed a program's code."""
+    if deployment.state != Deployment.SUCCEEDED:
+        return ""
+    changed = {member.name for member in deployment.members if member.change}
+    if deployment.action == Deployment.ROLLBACK:
+        restored = await _list_services(control, deployment)
+        return unmanaged_code.describe_rollback(s for s in restored if name_of(s) in changed)
+    if deployment.action == Deployment.DEPLOY and not changed:
+        return unmanaged_code.describe_unchanged(await _list_services(control, deployment))
+    return ""
 
 
 async def _follow(

@@ -1,0 +1,52 @@
+"""Name the programs whose code is in a user's directory, and so in no revision."""
+
+from collections.abc import Iterable
+
+from swarmd import api
+from swarmd.api import services, supervisor_programs
+from swarmd.api.lifecycle import stopping
+from swarmd.api.program_names import name_of
+from swarmd.api.runtime import images
+from swarmd.api.settings import options
+from swarmd.ctl.output import words
+
+
+def describe_rollback(restored: Iterable[api.Service]) -> str:
+    """Return what a rollback has not restored, or ""."""
+    if not (own := list(filter(_runs_own_code, restored))):
+        return ""
+    text = (
+        f"This restored the settings of {words.listed([name_of(item) for item in own])}, not the"
+        f" code{_place(own)}. To undo a change of the code, restore its files"
+    )
+    return f"{text} and run {restart}" if (restart := _restart_command(own)) else text
+
+
+def describe_unchanged(unchanged: Iterable[api.Service]) -> str:
+    """Return how to load the edited code that a deployment does not notice, or ""."""
+    own = list(filter(_runs_own_code, unchanged))
+    restart = _restart_command(own)
+    return restart and f"If you have edited the code{_place(own)}, run {restart} to load it"
+
+
+def _runs_own_code(service: api.Service) -> bool:
+    spec, container = service.spec, service.spec.task.container
+    if not images.is_host(container.image):
+        bound = (mount.target for mount in container.mounts if mount.type == api.Mount.BIND)
+        return any(f"{container.dir}/".startswith(f"{path.rstrip('/')}/") for path in bound)
+    is_program = supervisor_programs.identify(spec.annotations) is not None
+    return (is_program or bool(container.dir)) and not options.of_service(spec).artifact
+
+
+def _place(own: list[api.Service]) -> str:
+    containers = [item.spec.task.container for item in own]
+    directories = {item.dir if images.is_host(item.image) else "" for item in containers}
+    return f" in {directories.pop()}" if len(directories) == 1 and all(directories) else ""
+
+
+def _restart_command(own: list[api.Service]) -> str:
+    """Leave out jobs and stopped programs, which load their code when they next start."""
+    names = [
+        name_of(item) for item in own if not (services.is_job(item) or stopping.is_off(item.spec))
+    ]
+    return f"`{words.command(' '.join(['restart', *names]))}`" if names else ""
