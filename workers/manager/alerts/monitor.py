@@ -291,6 +291,8 @@ def _update_topic(
     old = tx.alerts.get(topic_id)
     topic = AlertTopic(id=topic_id) if old is None else tx.alerts.copy(topic_id)
     interval = cluster_settings.read(tx).alert_interval
+    if not observations and _is_overtaken(tx, topic):
+        topic.unsent.clear()
     for number, observation in enumerate(observations or [None]):
         if observation is not None:
             grouping.record(topic, observation, now)
@@ -306,6 +308,14 @@ def _update_topic(
         _delete_topic(tx, topic_id)
     elif topic.occurrence and topic != old:
         (tx.alerts.create if old is None else tx.alerts.update)(topic)
+
+
+def _is_overtaken(tx: WriteTx, topic: AlertTopic) -> bool:
+    """Return whether delayed crashes precede the last alert about their service's state."""
+    state = tx.alerts.get(f"{detection.HEALTH}/{topic.latest.service_id}")
+    if topic.latest.event != "service.exited" or state is None:
+        return False
+    return times.seconds(state.latest.at) >= times.seconds(topic.latest.at)
 
 
 def _delete_topic(tx: WriteTx, topic_id: str) -> None:

@@ -29,7 +29,8 @@ _NEEDS_NODE: Final = frozenset({State.PENDING, State.UNREACHABLE, State.OVERDUE}
 
 def observe_exit(task: api.Task, service: api.Service) -> Observation:
     """Return the warning for a task that has crashed."""
-    message = f"task {tasks.name(task)}{failures.describe(task.status.err)}"
+    moment = format_time(tasks.since(task))
+    message = f"at {moment}, task {tasks.name(task)}{failures.describe(task.status.err)}"
     return observation(f"exit/{service.id}", task.id, about(service), "service.exited", message)
 
 
