@@ -44,6 +44,7 @@ files=conf.d/*.conf
 
 def install(directory: Path) -> None:
     (directory / "program.sh").write_text(_SCRIPT)
+    (directory / "token").write_text("first")
     (directory / "invalid.yml").write_text("name: shop\nservices: {web: {image: host, typo: 1}}\n")
 
 
@@ -70,7 +71,7 @@ def edit_site(host: Host, edit: str, name: str, release: str) -> None:
 
 
 def write_stack(path: Path, releases: Mapping[str, str]) -> None:
-    """Write a Compose file. `worker` has the default update settings."""
+    """Write a Compose file. `worker` has the default update settings, and `nightly` fails."""
     services = {
         name: {
             "image": "host",
@@ -103,4 +104,11 @@ def write_stack(path: Path, releases: Mapping[str, str]) -> None:
         "retries": 2,
     }
     web["deploy"]["update_config"] = {"order": "start-first", "monitor": "3s"}
-    path.write_text(json.dumps({"name": "shop", "services": services}))
+    nightly, worker = services["nightly"], services["worker"]
+    nightly["command"] = ["false"]
+    nightly["x-swarmd"] = {"schedule": "0 0 29 2 *"}
+    nightly["deploy"] = {"mode": "replicated-job", "restart_policy": {"condition": "none"}}
+    worker["x-swarmd"] = {"secret_env": "TOKEN=token"}
+    worker["secrets"] = ["token"]
+    secrets = {"token": {"file": "token"}}
+    path.write_text(json.dumps({"name": "shop", "services": services, "secrets": secrets}))

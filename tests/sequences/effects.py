@@ -32,8 +32,9 @@ def remove(world: World, args: Arguments) -> World | None:
     if not (removed := world.select(args.target)):
         return None
     services = {name: old for name, old in world.services.items() if name not in removed}
-    previous = world.previous if removed.keys().isdisjoint(STACK) else None
-    return replace(world, services=services, previous=previous)
+    if not removed.keys().isdisjoint(STACK):
+        world = replace(world, previous=None, is_undone=False)
+    return replace(world, services=services)
 
 
 def stop(world: World, args: Arguments) -> World | None:
@@ -60,6 +61,8 @@ def restart(world: World, args: Arguments) -> World | None:
     if not _can_replace(world, args.target):
         return None
     if args.target != "shop":
+        if world.running(args.target) and not slot_of(args.target):
+            world = world.with_services(args.target, has_new_secret=False)
         return start(world, args) or (world if world.running(args.target) else None)
     if any(service.stopped_slots for service in world.select("shop").values()):
         return None
@@ -94,11 +97,33 @@ def broken_deploy(world: World, args: Arguments) -> World | None:
     for name, release in world.releases.items():
         if args.file[name] != release:
             world = world.with_services(name, previous=release)
-    return replace(world, previous=world.releases)
+    return replace(world.with_services("worker", has_new_secret=False), is_undone=True)
 
 
 def rejected_deploy(world: World, args: Arguments) -> World | None:
-    return replace(world, previous=world.releases) if world.previous else None
+    return replace(world, is_undone=True) if world.previous else None
+
+
+def same_deploy(world: World, args: Arguments) -> World | None:
+    return deploy(world, args) if world.releases.keys() == set(STACK) else None
+
+
+def same_update(world: World, args: Arguments) -> World | None:
+    return world if world.running(args.target) and _can_replace(world, args.target) else None
+
+
+def update_secret(world: World, args: Arguments) -> World | None:
+    if not world.running("worker") or not _can_replace(world, "worker"):
+        return None
+    worker = world.services["worker"]
+    previous = None if worker.previous == worker.release else worker.previous
+    world = world.with_services("worker", has_new_secret=True, previous=previous)
+    return replace(world, is_undone=False)
+
+
+def failing_run(world: World, args: Arguments) -> World | None:
+    job = world.services.get("nightly")
+    return world if job and not job.is_stopped else None
 
 
 def update(world: World, args: Arguments) -> World | None:
@@ -111,7 +136,8 @@ def broken_update(world: World, args: Arguments) -> World | None:
     if not world.running(args.target) or not _can_replace(world, args.target):
         return None
     (service,) = world.select(args.target).values()
-    return replace(world.with_services(args.target, previous=service.release), previous=None)
+    world = world.with_services(args.target, previous=service.release, has_new_secret=False)
+    return replace(world, previous=None, is_undone=False)
 
 
 def canary(world: World, args: Arguments) -> World | None:
@@ -120,10 +146,16 @@ def canary(world: World, args: Arguments) -> World | None:
     return replace(world.with_services(args.target, canary=args.release), is_canary_last=True)
 
 
+def correct_canary(world: World, args: Arguments) -> World | None:
+    if len(world.running(args.target)) < 2 or not _canaries(world, args.target):
+        return None
+    return world.with_services(args.target, canary=args.release) if world.is_canary_last else None
+
+
 def promote(world: World, args: Arguments) -> World | None:
     if not (ended := end_canary(world, args)):
         return None
-    return _release(ended, _canaries(world, args.target)).without_history()
+    return replace(_release(ended, _canaries(world, args.target)), previous=None)
 
 
 def end_canary(world: World, args: Arguments) -> World | None:
@@ -131,7 +163,7 @@ def end_canary(world: World, args: Arguments) -> World | None:
     if not any(map(world.running, canaries)) or _lacks_db(world, args.target):
         return None
     if args.target == "shop" and not world.is_canary_last:
-        if not world.previous:
+        if not world.previous or world.is_undone:
             return None
         world = _release(world, world.previous)
     return world.with_services(args.target, canary=None).without_history()
@@ -141,11 +173,16 @@ def roll_back(world: World, args: Arguments) -> World | None:
     if not _can_replace(world, args.target):
         return None
     if args.target == "shop":
-        return _release(world, world.previous) if world.previous else None
+        return world if world.is_undone else world.previous and _release(world, world.previous)
     ((name, service),) = world.select(args.target).items()
-    if not service.previous:
+    if not service.previous or service.has_new_secret:
         return None
-    return replace(_release(world, {name: service.previous}), previous=None)
+    return replace(_release(world, {name: service.previous}), previous=None, is_undone=False)
+
+
+def roll_back_anywhere(world: World, args: Arguments) -> World | None:
+    """Leave the release open. The judge reads it from the processes."""
+    return world.without_history() if same_update(world, args) else None
 
 
 def in_site(effect: Effect) -> Effect:
@@ -199,10 +236,10 @@ def _release(world: World, releases: Mapping[str, str]) -> World:
     new = world
     for name, release in releases.items():
         if name in world.services and (old := world.services[name].release) != release:
-            new = new.with_services(name, release=release, previous=old)
+            new = new.with_services(name, release=release, previous=old, has_new_secret=False)
     if new.releases == world.releases:
         return new
-    new = replace(new, is_canary_last=not _canaries(world, "shop"))
+    new = replace(new, is_canary_last=not _canaries(world, "shop"), is_undone=False)
     return replace(new, previous=world.releases if world.releases.keys() == set(STACK) else None)
 
 
@@ -213,4 +250,4 @@ def _apply_file(world: World, file: Mapping[str, str]) -> World:
     for name, service in world.select("shop").items():
         if service.replicas != REPLICAS[name]:
             world = world.with_services(name, replicas=REPLICAS[name], previous=None)
-    return replace(world, services={**added, **world.services})
+    return replace(world, services={**added, **world.services}, is_undone=False)

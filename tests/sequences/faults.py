@@ -11,10 +11,11 @@ from tests.sequences.alerts import OUTAGE
 from tests.sequences.model import Node, World
 from tests.sequences.moments import AGENT, Progress
 from tests.sequences.processes import Process
-from tests.sequences.server import ViolationError
+from tests.sequences.server import LOOP_CRASHES, ViolationError
 
 _PARENT: Final = r"swarmd run$"
 _OUTAGE_SECONDS: Final = 4
+_STABLE_SECONDS: Final = 16  # The manual's time after which a program no longer only crashes.
 
 
 class Harm(enum.Enum):
@@ -112,6 +113,19 @@ def _outage(progress: Progress, node: Node) -> None:
     file.unlink()
 
 
+def _long_outage(progress: Progress, node: Node) -> None:
+    """Make the running workers crash until the outage ends, and then let them become stable."""
+    server, count = progress.server, len(progress.server.programs)
+    file = server.host.directory / application.OUTAGE_FILE
+    file.touch()
+    _program_fault("worker").inject(progress, node)
+    server.watch(_OUTAGE_SECONDS)
+    file.unlink()
+    server.kills.update(dict.fromkeys(progress.expected_alerts, LOOP_CRASHES))
+    server.watch(server.timeout, lambda: len(server.programs) == count)
+    server.watch(_STABLE_SECONDS)
+
+
 def _started(world: World) -> World:
     return world.with_node(Node.BACKGROUND)
 
@@ -164,6 +178,7 @@ FAULTS: Final = {
     "power": Fault(_cut_power, Harm.HOST, _started, nodes=tuple(Node)),
     "crash": Fault(_crash, Harm.PROGRAM, between_commands=False),
     "outage": Fault(_outage, Harm.PROGRAM, between_commands=False),
+    "long-outage": Fault(_long_outage, Harm.PROGRAM, victim="worker", during_commands=False),
     "db": _program_fault("db"),
     "bot": _program_fault("bot"),
     "web.1": _program_fault("web.1"),

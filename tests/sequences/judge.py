@@ -149,8 +149,9 @@ def _agrees(status: Command, world: World, server: Server) -> bool:
     loops = {
         name for name, (state, _) in rows.items() if state == "failing" and server.may_loop(name)
     }
+    has_failed_run = rows.get("nightly", ("",))[0] == "failed"
     return (
-        status.status == (4 if loops else 0)
+        status.status == (4 if loops or has_failed_run else 0)
         and rows.keys() == world.services.keys()
         and all(name in loops or state in _states(world, name) for name, (state, _) in rows.items())
     )
@@ -159,6 +160,8 @@ def _agrees(status: Command, world: World, server: Server) -> bool:
 def _states(world: World, name: str) -> tuple[str, ...]:
     if name == "migrate":
         return ("complete", "stopped")
+    if name == "nightly":
+        return ("stopped",) if world.services[name].is_stopped else ("scheduled", "failed")
     state = "running" if world.running(name) else "stopped"
     return (state, "updating") if world.services[name].canary else (state,)
 

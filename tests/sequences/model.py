@@ -5,10 +5,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple, Self
 
-STACK: Final = ("db", "migrate", "web", "worker")
+STACK: Final = ("db", "migrate", "nightly", "web", "worker")
 SITE: Final = ("queue", "mailer")
 """The programs of the supervisord.conf."""
-REPLICAS: Final = {"bot": 1, "db": 1, "migrate": 0, "web": 2, "worker": 2}
+REPLICAS: Final = {"bot": 1, "db": 1, "migrate": 0, "nightly": 0, "web": 2, "worker": 2}
 
 
 class Replica(NamedTuple):
@@ -50,6 +50,8 @@ class Service:
     canary: str | None = None
     previous: str | None = None
     """The release that a rollback restores, if that is known."""
+    has_new_secret: bool = False
+    """Whether its last change was a secret update, which a rollback of the service undoes."""
 
 
 @dataclass(frozen=True)
@@ -62,6 +64,8 @@ class World:
     """The replicas that have ended while the node is stopped, or that only a boot starts again."""
     previous: Mapping[str, str] | None = None
     """The releases that a rollback of the stack restores, if they are known."""
+    is_undone: bool = False
+    """Whether the last deployment failed, so that a rollback of the stack changes nothing."""
     is_canary_last: bool = True
     """False if the stack has had another release since its active canary began."""
 
@@ -93,4 +97,4 @@ class World:
 
     def without_history(self) -> Self:
         services = {name: replace(old, previous=None) for name, old in self.services.items()}
-        return replace(self, services=services, previous=None)
+        return replace(self, services=services, previous=None, is_undone=False)

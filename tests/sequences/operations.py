@@ -11,7 +11,7 @@ from tests.sequences.model import STACK, Node
 @dataclass(frozen=True)
 class Operation:
     line: str
-    """The command, with the fields `target`, `service` (its full name) and `release`."""
+    """The command. Its fields are `target`, `service` (its full name), `release` and `current`."""
     effect: effects.Effect
     targets: Sequence[str] = ("",)
     enumerated: int = 1
@@ -26,6 +26,12 @@ class Operation:
     """The services that get a new release in the Compose file, in addition to the target."""
     defect: str = ""
     """What is wrong with the target's new release. The command must then fail."""
+    fails: bool = False
+    """Whether the command must fail, although it has no defect."""
+    disturbs: str = ""
+    """What else it may restart."""
+    is_open: bool = False
+    """Whether the model leaves the target's release to the product."""
     restarts: bool = False
     waits: bool = True
     """Whether its effect is complete when it returns."""
@@ -46,7 +52,7 @@ _ROLLBACK_STACK: Final = "swarmd rollback shop"
 _UPDATE: Final = "swarmctl service update {service} --env-add RELEASE={release}"
 _RESUME: Final = "swarmctl service update --force {service}"
 _START: Final = effects.set_node(Node.BACKGROUND)
-_CODE: Final = ("web", "worker")
+_CODE: Final = ("nightly", "web", "worker")
 _NAMES: Final = ("shop", "worker", "web", "db", "bot", "web.1", "web.2")
 _STARTING: Final = ("started", "connected")
 _STOPPING: Final = ("stopping", "connected", "exited")
@@ -56,6 +62,11 @@ _FAILING: Final = ("started", "connected", "failed")
 def _broken_deploy(defect: str, *targets: str, **fields) -> Operation:
     common = {"deploys": _CODE, "moments": _FAILING, "repair": _ROLLBACK_STACK, "weight": 1}
     return Operation(_DEPLOY, effects.broken_deploy, targets, defect=defect, **common | fields)
+
+
+def _drawn(line: str, effect: effects.Effect, target: str = "", **fields) -> Operation:
+    """Return a step that matters for what follows it, and so is only part of random sequences."""
+    return Operation(line, effect, [target], enumerated=0, moments=(), **fields)
 
 
 def _node(
@@ -170,6 +181,25 @@ OPERATIONS: Final = {
     ),
     "rollback-canary": Operation(
         _ROLLBACK, effects.end_canary, ["shop", "worker"], repair=_ROLLBACK, weight=8
+    ),
+    "correct-canary": _drawn(f"{_UPDATE} --canary 1", effects.correct_canary, "worker", weight=12),
+    "deploy-same": _drawn(_DEPLOY, effects.same_deploy, disturbs="worker", weight=4),
+    "update-same": _drawn(
+        "swarmctl service update {service} --env-add RELEASE={current}",
+        effects.same_update,
+        "worker",
+    ),
+    "update-secret": _drawn(
+        "sh -c 'printf {release} | swarmctl secret update shop_token -'",
+        effects.update_secret,
+        "worker",
+        weight=4,
+    ),
+    "failing-run": _drawn(
+        "swarmctl service run {service}", effects.failing_run, "nightly", fails=True, weight=4
+    ),
+    "rollback-anywhere": _drawn(
+        _ROLLBACK, effects.roll_back_anywhere, "worker", is_open=True, weight=6
     ),
     "node-start": _node("swarmd start", _START, "agent-started", Node.STOPPED, Node.BACKGROUND),
     "node-run": _node(

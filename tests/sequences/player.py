@@ -11,6 +11,7 @@ from tests.sequences.judge import Judge
 from tests.sequences.model import Node, World
 from tests.sequences.moments import DONE, EARLY, MOMENTS, Progress
 from tests.sequences.operations import FOREGROUND
+from tests.sequences.rollbacks import Rollbacks
 from tests.sequences.server import Server, ViolationError
 from tests.sequences.steps import Call, Step, predict
 
@@ -26,6 +27,7 @@ class Player:
         self._server = server
         self._judge = Judge(server)
         self._alerts = Alerts(server)
+        self._rollbacks = Rollbacks(server)
         self._follows_failure = False
 
     def can_play(self, text: str) -> bool:
@@ -40,6 +42,8 @@ class Player:
         self._judge.check_processes(self.worlds, "the processes changed between two steps")
         known_alerts = len(self._alerts.read())
         commands, expected_alerts = self._execute(step)
+        if len(commands) == 1:
+            self._rollbacks.check(step, before, *commands)
         if not commands:
             worlds = [step.apply(world) for world in self.worlds]
         elif len(commands) == 1:
@@ -54,6 +58,7 @@ class Player:
         for call, command in zip(step.calls, commands, strict=False):
             if call.operation.restarts and (not command.status or _must_finish(step)):
                 self._judge.check_restarted(call, before)
+        self._rollbacks.remember(self.worlds)
         self._judge.check_bystanders(step, before)
         self._judge.check_migrations(step)
         self._judge.check_data()
@@ -91,7 +96,7 @@ class Player:
 
     def _start(self, call: Call) -> Command:
         host = self._server.host
-        if call.operation.deploys:
+        if "{release}.yml" in call.operation.line:
             application.write_stack(host.directory / f"{call.args.release}.yml", call.args.file)
         if call.operation.edit:
             application.edit_site(host, call.operation.edit, call.args.target, call.args.release)
@@ -103,6 +108,9 @@ class Player:
         must_succeed = step.harm is Harm.NONE and _must_finish(step)
         _check_status(call, command, must_succeed=must_succeed)
         done = [step.apply(world) for world in self.worlds]
+        if operation.is_open:
+            release = self._rollbacks.read_release(call.args.target)
+            done = [world.with_services(call.args.target, release=release) for world in done]
         if not command.status:
             # The start of a node does not wait for its programs.
             waits = operation.waits and self.worlds[0].node is not Node.STOPPED
@@ -150,7 +158,9 @@ def _must_finish(step: Step) -> bool:
 
 
 def _check_status(call: Call, command: Command, *, must_succeed: bool) -> None:
-    if call.operation.defect and not command.status:
+    must_fail = call.operation.defect or call.operation.fails
+    if must_fail and not command.status:
         raise ViolationError(f"exit status 0 for a broken release\n{command}")
-    if must_succeed and command.status and not call.operation.defect:
+    has_no_target = call.operation.is_open and "no earlier" in command.output
+    if must_succeed and command.status and not (must_fail or has_no_target):
         raise ViolationError(f"a command failed\n{command}")

@@ -12,7 +12,7 @@ from tests.sequences.model import Replica, describe
 from tests.sequences.processes import Process, matching, scan
 
 _POLL_SECONDS: Final = 0.1
-_LOOP_CRASHES: Final = 3
+LOOP_CRASHES: Final = 3
 
 
 class ViolationError(Exception):
@@ -37,7 +37,7 @@ class Server:
 
     def may_loop(self, name: str) -> bool:
         """Return whether the faults may have given a program a crash loop, which takes minutes."""
-        return self.kills[name] >= _LOOP_CRASHES
+        return self.kills[name] >= LOOP_CRASHES
 
     def find(self, pattern: str) -> set[Process]:
         return matching(self.processes, pattern)

@@ -38,21 +38,28 @@ class Call:
         release = f"{operation.defect}-{version}" if operation.defect else version
         file = dict.fromkeys(STACK, version) | world.releases
         file |= dict.fromkeys(operation.deploys, version)
-        if target in file:
+        if target in file and operation.deploys:
             file[target] = release
         return cls(operation, Arguments(target, release, file))
 
     def format(self, line: str, directory: Path) -> str:
-        target, release, _ = self.args
+        target, release, file = self.args
         service = f"shop_{target}" if target in STACK else target
-        return line.format(target=target, service=service, release=release, directory=directory)
+        return line.format(
+            target=target,
+            service=service,
+            release=release,
+            current=file.get(target),
+            directory=directory,
+        )
 
     def apply(self, world: World) -> World | None:
         is_possible = world.node in self.operation.nodes
         return self.operation.effect(world, self.args) if is_possible else None
 
     def touches(self, replica: Replica) -> bool:
-        return replica.name in self.operation.deploys or replica.belongs_to(self.args.target)
+        names = (*self.operation.deploys, self.operation.disturbs)
+        return replica.name in names or replica.belongs_to(self.args.target)
 
 
 @dataclass(frozen=True)
