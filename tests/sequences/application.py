@@ -27,6 +27,8 @@ trap 'sleep ${{STOP_SECONDS-0.4}}; exit 0' TERM
 sleep 99999 &
 wait
 """
+JOB_LOG: Final = "runs"
+_JOB: Final = f'cd "$(dirname "$0")" && test ! -e job-outage && echo $RELEASE >>{JOB_LOG}\n'
 SITE_FILE: Final = "site/supervisord.conf"
 _SITE: Final = """
 [unix_http_server]
@@ -44,6 +46,7 @@ files=conf.d/*.conf
 
 def install(directory: Path) -> None:
     (directory / "program.sh").write_text(_SCRIPT)
+    (directory / "nightly.sh").write_text(_JOB)
     (directory / "token").write_text("first")
     (directory / "invalid.yml").write_text("name: shop\nservices: {web: {image: host, typo: 1}}\n")
 
@@ -71,7 +74,7 @@ def edit_site(host: Host, edit: str, name: str, release: str) -> None:
 
 
 def write_stack(path: Path, releases: Mapping[str, str]) -> None:
-    """Write a Compose file. `worker` has the default update settings, and `nightly` fails."""
+    """Write a Compose file. `worker` has the default update settings."""
     services = {
         name: {
             "image": "host",
@@ -105,7 +108,7 @@ def write_stack(path: Path, releases: Mapping[str, str]) -> None:
     }
     web["deploy"]["update_config"] = {"order": "start-first", "monitor": "3s"}
     nightly, worker = services["nightly"], services["worker"]
-    nightly["command"] = ["false"]
+    nightly["command"] = ["sh", f"{path.parent}/nightly.sh"]
     nightly["x-swarmd"] = {"schedule": "0 0 29 2 *"}
     nightly["deploy"] = {"mode": "replicated-job", "restart_policy": {"condition": "none"}}
     worker["x-swarmd"] = {"secret_env": "TOKEN=token"}

@@ -121,7 +121,7 @@ def update_secret(world: World, args: Arguments) -> World | None:
     return replace(world, is_undone=False)
 
 
-def failing_run(world: World, args: Arguments) -> World | None:
+def run_job(world: World, args: Arguments) -> World | None:
     job = world.services.get("nightly")
     return world if job and not job.is_stopped else None
 

@@ -31,6 +31,7 @@ class Judge:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._has_data = False
+        self._runs = 0
         self._migrations: list[str] = []
 
     def check_processes(self, worlds: Sequence[World], rule: str) -> None:
@@ -93,6 +94,14 @@ class Judge:
             allowed += 1
         if len(new) > allowed:
             raise ViolationError(f"a migration ran again\n{' '.join(completed)}")
+
+    def check_runs(self, worlds: Sequence[World]) -> None:
+        """Compare the release of each new run of the scheduled job."""
+        log = self._server.host.directory / application.JOB_LOG
+        runs = log.read_text().split() if log.exists() else []
+        new, self._runs = runs[self._runs :], len(runs)
+        if wrong := set(new) - {world.releases.get("nightly") for world in worlds}:
+            raise ViolationError(f"a job ran another release\n{' '.join(wrong)}")
 
     def check_data(self) -> None:
         """Put a file in the first data directory of `db`, and expect it in every later one."""

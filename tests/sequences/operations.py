@@ -51,6 +51,7 @@ _ROLLBACK: Final = "swarmd rollback {target}"
 _ROLLBACK_STACK: Final = "swarmd rollback shop"
 _UPDATE: Final = "swarmctl service update {service} --env-add RELEASE={release}"
 _RESUME: Final = "swarmctl service update --force {service}"
+_RUN: Final = "swarmctl service run {service}"
 _START: Final = effects.set_node(Node.BACKGROUND)
 _CODE: Final = ("nightly", "web", "worker")
 _NAMES: Final = ("shop", "worker", "web", "db", "bot", "web.1", "web.2")
@@ -195,8 +196,13 @@ OPERATIONS: Final = {
         "worker",
         weight=4,
     ),
+    "run": _drawn(_RUN, effects.run_job, "nightly", weight=4),
     "failing-run": _drawn(
-        "swarmctl service run {service}", effects.failing_run, "nightly", fails=True, weight=4
+        f"sh -c 'touch job-outage; trap \"rm job-outage\" EXIT; {_RUN}'",
+        effects.run_job,
+        "nightly",
+        fails=True,
+        weight=4,
     ),
     "rollback-anywhere": _drawn(
         _ROLLBACK, effects.roll_back_anywhere, "worker", is_open=True, weight=6

@@ -1,5 +1,6 @@
 """Play steps on a server, and track the states that their exit statuses allow."""
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -16,6 +17,7 @@ from tests.sequences.server import Server, ViolationError
 from tests.sequences.steps import Call, Step, predict
 
 _READY: Final = "node is ready"
+_NO_TARGET: Final = re.compile("has no (earlier|previous)")
 
 
 class Player:
@@ -61,6 +63,7 @@ class Player:
         self._rollbacks.remember(self.worlds)
         self._judge.check_bystanders(step, before)
         self._judge.check_migrations(step)
+        self._judge.check_runs(self.worlds)
         self._judge.check_data()
         has_defect = any(call.operation.defect for call in step.calls)
         is_harmless = step.moment == DONE and not expected_alerts  # Nothing was running.
@@ -109,8 +112,8 @@ class Player:
         _check_status(call, command, must_succeed=must_succeed)
         done = [step.apply(world) for world in self.worlds]
         if operation.is_open:
-            release = self._rollbacks.read_release(call.args.target)
-            done = [world.with_services(call.args.target, release=release) for world in done]
+            found = self._rollbacks.read(call.args.target)
+            done = [world.with_services(call.args.target, **found) for world in done]
         if not command.status:
             # The start of a node does not wait for its programs.
             waits = operation.waits and self.worlds[0].node is not Node.STOPPED
@@ -161,6 +164,6 @@ def _check_status(call: Call, command: Command, *, must_succeed: bool) -> None:
     must_fail = call.operation.defect or call.operation.fails
     if must_fail and not command.status:
         raise ViolationError(f"exit status 0 for a broken release\n{command}")
-    has_no_target = call.operation.is_open and "no earlier" in command.output
+    has_no_target = call.operation.is_open and _NO_TARGET.search(command.output)
     if must_succeed and command.status and not (must_fail or has_no_target):
         raise ViolationError(f"a command failed\n{command}")

@@ -42,13 +42,13 @@ class Rollbacks:
         if is_visible and "Rolled back" in command.output and _runs(before) == _runs(after):
             raise ViolationError(f"a rollback has changed nothing\n{command}")
 
-    def read_release(self, target: str) -> str:
-        """Return the release that a rollback has given all replicas of a service."""
+    def read(self, target: str) -> dict[str, object]:
+        """Return the release and the replica count that a rollback has given a service."""
         replicas = [each.replica for each in self._server.programs if each.replica.name == target]
         releases = {replica.release for replica in replicas}
         if len(releases) != 1 or releases <= self._canaries - self._released:
             raise ViolationError(f"a rollback has chosen a wrong release\n{describe(replicas)}")
-        return releases.pop()
+        return {"release": releases.pop(), "replicas": len(replicas)}
 
 
 def _runs(programs: Iterable[Process]) -> set[tuple[str, str, str | None]]:

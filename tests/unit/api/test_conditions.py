@@ -164,6 +164,12 @@ def test_lost_task_names_its_engine():
     assert "supervisord" == TaskCondition.LOST_WITH.detail(status)
 
 
+def test_older_managers_read_a_lost_port_as_loopback_only():
+    status = api.TaskStatus(err=TaskCondition.LOST_PORT.text("::1", 80, "::"))
+    assert status.err.endswith("make the program listen on ::, as its predecessor did")
+    assert {TaskCondition.LOOPBACK_ONLY, TaskCondition.LOST_PORT} == held(TaskCondition, status)
+
+
 @pytest.mark.parametrize(("text", "condition"), MESSAGES.items())
 def test_released_task_messages(text, condition):
     assert {condition} - {None} == held(TaskCondition, api.TaskStatus(message=text))
@@ -212,6 +218,7 @@ def test_every_condition_and_label_has_a_released_example():
     examples = {*ERRORS.values(), *MESSAGES.values(), *NODES.values()}.union(*UPDATES.values())
     # These are in the previous tests.
     examples |= {TaskCondition.DATA_LOCKED, TaskCondition.DATA_WAIT, TaskCondition.NODE_REMOVED}
+    examples.add(TaskCondition.LOST_PORT)
     assert {None, *TaskCondition, *UpdateCondition, *NodeCondition} == examples
     labels = {label.key for name, label in vars(TaskLabel).items() if name.isupper()}
     assert labels == {key for _, key, _, _ in LABELS}

@@ -21,7 +21,7 @@ NOT_YET = "not listening on port 80 yet"
 CLOSED = "not listening on port 80, although its process is running"
 FULL = "temporary directory /tmp is full: delete files, or bind a directory there"
 REPLACES = "by its schedule, replacing the previous run"
-LOST = f"{PRIVATE}, as its predecessor did"
+LOST_PORT = f"{PRIVATE}, as its predecessor did"
 UNOPENED = "started; its published port does not forward yet"
 STACK_STOPPED = "its stack is stopped: run `swarmd start supervisor`"
 AWAITS_UNIT = "its stack has not started in this boot: see `systemctl status supervisor.service`"
@@ -296,7 +296,7 @@ CASES = {
     ),
     "port is taken": Case(web(), [up(err=TAKEN)], f"unreachable: {TAKEN}", "failed"),
     "listens on loopback": Case(web(), [up(err=PRIVATE)], f"unreachable: {PRIVATE}", "converged"),
-    "has lost a port": Case(web(), [up(err=LOST)], f"unreachable: {LOST}"),
+    "has lost a port": Case(web(), [up(err=LOST_PORT)], f"unreachable: {LOST_PORT}"),
     "no port any more": well(web(), [up(message=UNOPENED)]),
     "port is not open": Case(web(ports=[80]), [up(message=UNOPENED)], f"starting: {UNOPENED}"),
     "no room": Case(
