@@ -55,10 +55,13 @@ def create(node: RealNode, name: str, script: str, replicas: int = 1) -> None:
 def test_service_changes_appear_without_reload(node, page):
     create(node, "web", "echo '<b>hello</b>'; exec sleep 1000", replicas=2)
     page.wait(f"{row('web')}?.textContent.includes('2/2')")
-    create(node, "broken", "exit 3")
+    create(node, "broken", "echo 'Error: no such table'; exit 3")
     page.wait("document.querySelector('#top-problem').textContent.startsWith('broken is ')", 60)
-    assert "swarmctl explain broken" in page.text("#problems")
+    assert "swarmd explain broken" in page.text("#problems")
     page.wait(f"document.querySelector('.service') === {row('broken')}")
+    page.run(f"{row('broken')}.click()")
+    page.wait("/Last failure.*no such table/.test(document.querySelector('#summary').textContent)")
+    page.click("#close")
     assert node.ctl("service", "rm", "broken").returncode == 0
     page.wait("document.querySelector('#top-problem').textContent === 'No problems detected'")
 

@@ -141,7 +141,7 @@ def test_scheduled_job_shows_its_last_and_next_run(node, page, tmp_path):
         page,
         "document",
         "#problems",
-        r"^report is failed: run \d failed .* swarmctl explain report",
+        r"^report has failed: run \d failed .* swarmd explain report",
     )
 
     (tmp_path / "ok").touch()

@@ -38,6 +38,7 @@ RUN_ELSEWHERE = {
     "swarmd deploy": "integration/supervisorctl/test_access.py",
     "swarmd deploy --env-file": "integration/supervisorctl/test_endpoint.py",
     "swarmd exec": "integration/services/test_exec.py",
+    "swarmd explain": "faults/test_daily_upgrade.py",
     "swarmd import": "interop/migration/test_guide.py",
     "swarmd join --join-token-file": "packages/node_add.py",
     "swarmd restore": "faults/test_backup.py",

@@ -65,7 +65,7 @@ def test_problems_are_sorted_by_severity_and_suggest_command():
     up = {"name": "one", "state": "ready", "manager": False, "degraded": False, "problems": []}
     down = up | {"name": "two", "state": "down", "manager": True}
     assert [] == [*find_problems({"a": up}, {"w": ok})]
-    failing = ("db is failing: exit code 3", "swarmctl explain db")
+    failing = ("db is failing: exit code 3", "swarmd explain db")
     assert [failing] == [*find_problems({}, {"w": ok, "d": bad})]
     first, second = find_problems({"a": up, "b": down}, {"d": bad})
     assert first[0].startswith("manager two is down")

@@ -33,7 +33,7 @@ function availableActions(kind, target) {
       `Start a rolling restart of ${target.name}?`,
       () => `swarmd restart ${target.name}`,
     ],
-    ["roll back", `Roll back ${target.name}?`, () => `swarmctl service rollback ${target.name}`],
+    ["roll back", `Roll back ${target.name}?`, () => `swarmd rollback ${target.name}`],
     target.stops && [
       "stop",
       `Stop all tasks of ${target.name}? You can start the service again later.`,

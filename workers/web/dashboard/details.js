@@ -16,7 +16,7 @@ import { request } from "./session.js";
 
 const MIN_REFRESH_MS = 1000;
 const BACKOFF_FACTOR = 5; // wait this multiple of the request time, to limit load on the leader
-let selected = null; // {kind, id} of the object on display
+let selected = null; // {kind, id} of the object on display, and its tasks' error lines
 let streams = null; // AbortController of the logs and the usage graphs
 let busy = false;
 let refreshQueued = false;
@@ -57,12 +57,7 @@ export async function refresh(cluster) {
   }
   const subject = selected;
   $("details-title").textContent = item.name;
-  $("summary").replaceChildren(
-    ...summaryRows(subject.kind, item, cluster).flatMap(([name, text, className]) => [
-      createElement("dt", name),
-      createElement("dd", text, className),
-    ]),
-  );
+  drawSummary(subject.kind, item, cluster);
   $("actions").hidden = cluster.readOnly || (subject.kind === "node" && !cluster.isAdmin);
   if (!$("actions").hidden) drawActions($("actions"), subject.kind, item);
   if (busy) {
@@ -97,6 +92,19 @@ async function fetchJson(path) {
   );
 }
 
+function drawSummary(kind, item, cluster) {
+  $("summary").replaceChildren(
+    ...summaryRows(kind, item, cluster).flatMap(([name, text, className]) => [
+      createElement("dt", name),
+      createElement("dd", text, className),
+    ]),
+  );
+}
+
+function describeFailure({ at, error, task }) {
+  return [formatTime(at), error, selected.said?.[task]].filter(Boolean).join(": ");
+}
+
 function summaryRows(kind, item, cluster) {
   if (kind === "service") {
     const update = isUpdating(item) ? `, ${item.new} updated` : "";
@@ -105,7 +113,7 @@ function summaryRows(kind, item, cluster) {
       ["Reason", item.why],
       ["Release", item.revision && `revision ${item.revision}`],
       ["Also runs", describeReleases(item)],
-      ["Last failure", item.failure && `${formatTime(item.failure.at)}: ${item.failure.error}`],
+      ["Last failure", item.failure && describeFailure(item.failure)],
       ["Last run", item.schedule && describeLastRun(item.schedule)],
       ["Next run", item.schedule && describeNextRun(item.schedule)],
       ["Running", item.wanted > 0 && `${item.running} of ${item.wanted}${update}`],
@@ -129,6 +137,8 @@ function summaryRows(kind, item, cluster) {
 }
 
 function draw(kind, item, details, cluster) {
+  selected.said = details.said;
+  drawSummary(kind, cluster[kind].get(item.id) ?? item, cluster);
   const nodeName = (id) => cluster.node.get(id)?.name ?? id.slice(0, 12);
   $("waiting").replaceChildren(
     ...(kind === "service" ? details.waiting.map(drawPlacement) : drawNodeLimits(item, details)),

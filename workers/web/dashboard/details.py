@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import re
 from collections.abc import AsyncGenerator, Sequence
 from typing import Any, Final
 
@@ -21,11 +22,17 @@ from swarmd.api.protos.explain_pb2 import (
 from swarmd.api.protos.explain_pb2_grpc import ExplainStub
 from swarmd.api.protos.journal_pb2 import JournalEntry, ListJournalRequest
 from swarmd.api.protos.journal_pb2_grpc import JournalStub
+from swarmd.api.protos.programs_pb2 import ListEventsRequest
+from swarmd.api.protos.programs_pb2_grpc import ProgramsStub
+from swarmd.api.replicas import failures
 from swarmd.api.runtime import task_logs
+from swarmd.rpc.lists import if_supported
 from workers.web.cluster import Cluster
 from workers.web.dashboard.views import View
 
 MAX_JOURNAL_ENTRIES: Final = 60
+_MAX_FAILURE_EVENTS: Final = 2  # of which one is reserved for a failure
+_SPEC_VERSION: Final = re.compile(r"^to version [0-9]+(: )?| to version [0-9]+")
 _MAX_TASKS: Final = 200
 _MAX_NODES: Final = 1000
 _BACKLOG_LINES: Final = 2000  # as many as the page keeps
@@ -51,7 +58,20 @@ async def describe_service(
         "count": len(task_list),
         "waiting": [placement_view(placement) for placement in explanation.waiting],
         "journal": await list_journal(channel, service_id=service_id),
+        "said": await _error_lines(channel, service_id, task_list),
     }
+
+
+async def _error_lines(
+    channel: aio.Channel, service_id: str, task_list: Sequence[api.Task]
+) -> dict[str, str]:
+    """Return the line of output that explains each recent failure, by task ID."""
+    if not any(map(failures.last, task_list)):
+        return {}
+    request = ListEventsRequest(service_ids=[service_id], limit=_MAX_FAILURE_EVENTS)
+    reply = await if_supported(ProgramsStub(channel).ListEvents(request))
+    events = reply.events if reply else ()
+    return {task.id: event.said for event in events if event.said for task in event.entry.tasks}
 
 
 async def describe_node(
@@ -94,7 +114,8 @@ def entry_view(entry: JournalEntry) -> View:
         "what": entry.what,
         "why": entry.why,
         "event": journal.display_event(entry),
-        "reason": journal.display_reason(entry),
+        # The page numbers releases by their revisions only.
+        "reason": _SPEC_VERSION.sub("", journal.display_reason(entry), count=1),
         "service": entry.service_name,
         "node": entry.node_id,
         "count": entry.task_count,

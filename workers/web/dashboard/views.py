@@ -13,7 +13,7 @@ from swarmd.api.jobs import runs
 from swarmd.api.networking import listening
 from swarmd.api.protos.condition_pb2 import GetConditionResponse, NodeCondition
 from swarmd.api.protos.states_pb2 import ServiceState
-from swarmd.api.replicas.state import SEVERITY
+from swarmd.api.replicas.state import SEVERITY, State
 from swarmd.api.scheduling import node_problems
 from swarmd.docker_json.enums import AVAILABILITIES, NODE_STATES
 
@@ -72,7 +72,9 @@ def service_view(
         "revision": state.revision,
         "releases": sorted(state.other_releases.items()),
         "restarts": state.restarts if state.desired else None,
-        "failure": {"at": last.at, "error": last.err} if last.task_id else None,
+        "failure": {"at": last.at, "error": last.err, "task": last.task_id}
+        if last.task_id
+        else None,
         "schedule": {"last": _last_run(service, all_tasks), "next": next_run} if next_run else None,
     }
 
@@ -147,8 +149,9 @@ def find_problems(
     yield from _node_problems(node for node in node_views.values() if node["degraded"])
     for service in sorted(service_views.values(), key=lambda view: view["severity"]):
         if service["problem"]:
-            name = service["name"]
-            yield f"{name} is {service['state']}: {service['why']}", f"swarmctl explain {name}"
+            name, state = service["name"], service["state"]
+            verb = "has" if state == State.FAILED else "is"
+            yield f"{name} {verb} {state}: {service['why']}", f"swarmd explain {name}"
     if workers := [node["name"] for node in down if not node["manager"]]:
         yield f"{_format_subject(workers, 'node')} down", "swarmctl node ls"
     yield from _node_problems(node for node in node_views.values() if not node["degraded"])
@@ -159,7 +162,7 @@ def _node_problems(node_views: Iterable[View]) -> Iterator[tuple[str, str]]:
         if node["problems"]:
             state = "is degraded" if node["degraded"] else "has a warning"
             # The ID, because the node chooses its name and the command is meant to be copied.
-            command = f"swarmctl explain {node['id']}"
+            command = f"swarmd explain {node['id']}"
             yield f"node {node['name']} {state}: {'; '.join(node['problems'])}", command
 
 
