@@ -4,6 +4,7 @@ The simulation has one stack. A release is the container spec of each of its ser
 """
 
 import copy
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
@@ -14,6 +15,7 @@ from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.protos.revisions_pb2 import Revision, StackHistory, StackRevision
 from swarmd.store import Created, Deleted, ReadTx, by
 from workers.simulation import coverage, model
+from workers.simulation.engine import BAD_RELEASE
 from workers.simulation.invariants import Violations, describe_task
 from workers.simulation.outcome_checks import OutcomeChecker
 
@@ -55,6 +57,8 @@ class DeploymentChecker:
         self._returned_at: dict[str, int] = {}  # the version at which each node was last down
         self._started_at: dict[str, int] = {}  # the first version of each deployment
         self._has_run: set[tuple[str, str]] = set()
+        self._crashed: Counter[str] = Counter()  # by container spec
+        self._deployed: tuple[int, Release] = 0, {}  # the last success without a defect
 
     def check(self, tx: ReadTx, events: Sequence[Any], actor: str) -> Violations:
         """Check the events of one change, which `tx` already includes."""
@@ -64,6 +68,8 @@ class DeploymentChecker:
         for task in (event.object for event in events if isinstance(event.object, api.Task)):
             if task.status.state in (model.RUNNING, model.COMPLETE):
                 self._has_run.add((task.service_id, str(task.spec.container)))
+            elif task.status.state == api.TaskState.FAILED:
+                self._crashed[str(_normalized(task.spec.container))] += 1
         for event in (event for event in events if isinstance(event.object, api.Node)):
             if getattr(event, "old", event.object).status.state == api.NodeStatus.State.DOWN:
                 self._returned_at[event.object.id] = event.object.meta.version.index
@@ -90,8 +96,10 @@ class DeploymentChecker:
             yield from _check_lock(tx, new, old, changed)
             yield from _check_migrations(tx, new, changed)
             if new.restored != old.restored and not self.requests[new.id].revision:
-                yield from _check_target(tx, new, history)
+                yield from self._check_target(new, _release(previous))
             if new.state == Deployment.SUCCEEDED:
+                if new.action == Deployment.DEPLOY and not _has_defect(_release(current)):
+                    self._deployed = new.revision, _release(current)
                 yield from self._check_success(tx, new, current)
             elif new.state == Deployment.ROLLED_BACK:
                 yield from self._check_rollback(tx, new, current)
@@ -103,6 +111,19 @@ class DeploymentChecker:
             for revision in (last, *added):
                 if revision.members == last.members:
                     self._releases[revision.number] = release
+
+    def _check_target(self, deployment: Deployment, previous: Release) -> Violations:
+        """Judge a rollback's choice by its programs' defects, and not by the history's marks."""
+        coverage.evaluate("good-target")
+        release, subject = self._releases[deployment.restored], describe(deployment)
+        for name, container in sorted(release.items()):
+            has_crashed = BAD_RELEASE in container.env and self._crashed[str(container)]
+            if has_crashed and container != previous.get(name):
+                yield "good-target", f"{subject} restores the broken release of {name}"
+        number, deployed = self._deployed
+        is_healthy = not any(self._crashed[str(container)] for container in deployed.values())
+        if deployment.action == Deployment.DEPLOY and is_healthy and deployment.restored < number:
+            yield "good-target", f"{subject} goes back beyond revision {number}, which works"
 
     def _check_success(self, tx: ReadTx, deployment: Deployment, current: Services) -> Violations:
         coverage.evaluate("succeeded")
@@ -235,19 +256,8 @@ def _check_migrations(
                     yield "migration", f"{describe(deployment)} replaces {describe_task(task)}"
 
 
-def _check_target(tx: ReadTx, deployment: Deployment, old: StackHistory) -> Violations:
-    """Check the revision that a rollback has chosen, as it is marked after that choice."""
-    coverage.evaluate("good-target")
-    known = (*old.revisions, *(item for new in tx.stack_histories.find() for item in new.revisions))
-    target = {revision.number: revision for revision in known}[deployment.restored]
-    author = tx.deployments.get(target.note.origin.client)
-    is_bad = target.outcome != StackRevision.UNKNOWN or (
-        author is not None
-        and author.state != Deployment.SUCCEEDED
-        and not (author.state == Deployment.ROLLED_BACK and target.note.restored)
-    )
-    if is_bad and target.outcome != StackRevision.SUCCEEDED:
-        yield "good-target", f"{describe(deployment)} restores failed revision {target.number}"
+def _has_defect(release: Release) -> bool:
+    return any(BAD_RELEASE in container.env for container in release.values())
 
 
 def _matches(
