@@ -244,10 +244,10 @@ def _release(world: World, releases: Mapping[str, str]) -> World:
 
 
 def _apply_file(world: World, file: Mapping[str, str]) -> World:
-    """Undo manual scaling, and keep manual stops."""
+    """Undo the manual scaling of running services, and keep manual stops."""
     added = {name: Service(release, REPLICAS[name]) for name, release in file.items()}
     world = _release(world, file)
     for name, service in world.select("shop").items():
-        if service.replicas != REPLICAS[name]:
+        if service.replicas != REPLICAS[name] and not service.is_stopped:
             world = world.with_services(name, replicas=REPLICAS[name], previous=None)
     return replace(world, services={**added, **world.services}, is_undone=False)

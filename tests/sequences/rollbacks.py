@@ -6,7 +6,7 @@ from typing import Final
 
 from tests.sequences.faults import Harm
 from tests.sequences.host import Command
-from tests.sequences.model import World, describe
+from tests.sequences.model import Replica, World, describe
 from tests.sequences.processes import Process
 from tests.sequences.server import Server, ViolationError
 from tests.sequences.steps import Step
@@ -29,14 +29,12 @@ class Rollbacks:
 
     def check(self, step: Step, before: set[Process], command: Command) -> None:
         """Judge a command that has just ended. Every program in `before` was healthy."""
-        after = self._server.programs
-        if command.status and _UNDONE.search(command.output):
-            healthy = {(each.replica.name, each.replica.release) for each in before}
-            names = {name for name, _ in healthy}
-            replicas = [each.replica for each in after if each.replica.name in names]
-            if moved := [each for each in replicas if (each.name, each.release) not in healthy]:
-                rule = "an operation was rolled back, but a healthy service has another release"
-                raise ViolationError(f"{rule}\n{describe(moved)}\n{command}")
+        server, after = self._server, self._server.programs
+        is_undone = command.status and _UNDONE.search(command.output)
+        # A replica of the failed release may still be stopping.
+        if is_undone and not server.watch(server.timeout, lambda: not self._moved(before)):
+            rule = "an operation was rolled back, but a healthy service has another release"
+            raise ViolationError(f"{rule}\n{describe(self._moved(before))}\n{command}")
         # What a stopped service runs next shows only in a later step, where the model checks it.
         is_visible = step.harm is Harm.NONE and not self._has_stopped_services
         if is_visible and "Rolled back" in command.output and _runs(before) == _runs(after):
@@ -49,6 +47,16 @@ class Rollbacks:
         if len(releases) != 1 or releases <= self._canaries - self._released:
             raise ViolationError(f"a rollback has chosen a wrong release\n{describe(replicas)}")
         return {"release": releases.pop(), "replicas": len(replicas)}
+
+    def _moved(self, before: set[Process]) -> list[Replica]:
+        healthy = {(each.replica.name, each.replica.release) for each in before}
+        replicas = (each.replica for each in self._server.programs)
+        names = {name for name, _ in healthy}
+        return [
+            each
+            for each in replicas
+            if each.name in names and (each.name, each.release) not in healthy
+        ]
 
 
 def _runs(programs: Iterable[Process]) -> set[tuple[str, str, str | None]]:

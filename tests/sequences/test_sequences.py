@@ -14,6 +14,8 @@ from tests.support.paths import ROOT
 pytestmark = pytest.mark.faults
 
 PARTS = 4
+FAILED_RUN = "first-deploy; run nightly; deploy; failing-run nightly; deploy-crashing worker"
+NEW_SECRET = "first-deploy; update worker; update-secret worker; restart worker; rollback worker"
 SAMPLE = {
     "first-deploy; deploy-unhealthy web !power @started": "ext4-lost",
     "first-deploy; update db !manager @started; node-stop; node-run;"
@@ -57,6 +59,10 @@ def test_sequences_that_seeds_found():
     found = (
         "first-deploy !reboot @started",
         "first-deploy; canary worker; update web; rollback-canary shop",
+        f"{FAILED_RUN}; run nightly; failing-run nightly; update worker; deploy-unhealthy web",
+        NEW_SECRET,
+        "first-deploy; canary worker; correct-canary worker; promote worker; rollback worker",
+        "first-deploy; deploy; deploy-crashing worker; deploy-same; rollback shop",
     )
     assert_clean(map(plans.replay, found))
 
@@ -77,8 +83,13 @@ def test_seeds():
         ),
         ("0.6.0", "ext4-lost", "create bot; !power", "a failure caused no alert"),
         ("0.7.0", "xfs-empty", "site-deploy queue !power @done", "wrong processes"),
+        ("0.7.0", "ext4-lost", FAILED_RUN, "a healthy service has another release"),
+        ("0.7.0", "ext4-lost", NEW_SECRET, "a rollback has changed nothing"),
     ],
-    ids=["doubled-program", "no-rollback-after-reboot", "silent-power-cut", "emptied-file"],
+    ids=[
+        *("doubled-program", "no-rollback-after-reboot", "silent-power-cut", "emptied-file"),
+        *("release-before-last", "empty-rollback"),
+    ],
 )
 def test_known_fault_is_detected(release, disk, steps, violation):
     runner = Runner(release=release, timeout=60, keeps_failed_hosts=False)

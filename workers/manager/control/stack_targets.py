@@ -56,10 +56,7 @@ def replicas_at(tx: ReadTx, history: StackHistory, target: StackRevision) -> dic
     """
     if target.members != history.revisions[-1].members:
         return {}
-    counts: dict[str, int] = {}
-    for revision in reversed(history.revisions):
-        if revision.number > target.number:
-            counts.update(revision.replicas_before)
+    counts = stack_history.declared_replicas(history, target.number)
     for service in stack_history.list_services(tx, history.name):
         if manual_changes.scale_of(service.spec).replicas != service.deployed_scale.replicas:
             counts.pop(service.spec.annotations.name, None)

@@ -253,14 +253,20 @@ def restore_stack(
 ) -> list[Member]:
     """Restore a revision, and return the services that changed, have failed or still roll back."""
     now, before = times.seconds(note.time), by_name(tx, history.name)
+    declared = stack_history.declared_replicas(history, target.revision)
     with recording.batch(tx):
         result = restore.restore_stack(tx, history, target, note, rng, skipped=skipped)
         for name, service in sorted(by_name(tx, history.name).items()):
             old, new = (
                 manual_changes.scale_of(item.spec) for item in (before.get(name, service), service)
             )
-            if new != old:  # this is not a manual change
-                recording.record_scale(tx, _store_scale(tx, service.id, new), old.replicas, note)
+            if new != old:  # The restored count may be a manual one, unlike that of the file.
+                last = service.deployed_scale if service.HasField("deployed_scale") else new
+                scale = api.Service.Scale(
+                    replicas=declared.get(name, last.replicas),
+                    stopped=last.stopped if new.stopped == old.stopped else new.stopped,
+                )
+                recording.record_scale(tx, _store_scale(tx, service.id, scale), last.replicas, note)
     members = [
         Member(name=name, service_id=service_id, change=Deployment.REMOVE)
         for service_id, name in sorted(result.removed.items(), key=lambda item: item[1])

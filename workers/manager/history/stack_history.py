@@ -177,6 +177,15 @@ def canary_starts(history: StackHistory, current: Iterable[api.Service]) -> list
     return [own[-1] for own in changes if own and own[-1].note.cause == RevisionNote.CANARY]
 
 
+def declared_replicas(history: StackHistory, number: int) -> dict[str, int]:
+    """Return the replica counts in a revision's file, for those that later files have changed."""
+    counts: dict[str, int] = {}
+    for revision in reversed(history.revisions):
+        if revision.number > number:
+            counts.update(revision.replicas_before)
+    return counts
+
+
 def has_failed(revision: StackRevision) -> bool:
     return revision.outcome in (StackRevision.FAILED, StackRevision.INTERRUPTED)
 
