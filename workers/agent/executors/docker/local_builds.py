@@ -34,8 +34,12 @@ _PAUSE_SECONDS: Final = 2.0
 
 
 def repository(owner: str) -> str:
-    """Return the repository of a node's tags. No registry has it."""
-    return f"swarmd.invalid/{owner}"
+    """Return the repository of a node's tags. No registry has it.
+
+    `docker system prune --all` leaves a running image only the last of its sorted tags, which has
+    to be the user's.
+    """
+    return f"0.swarmd.invalid/{owner}"
 
 
 class LocalBuilds:
@@ -59,7 +63,10 @@ class LocalBuilds:
         """
         recorded = await self._inspect(_builds.of_task(task))
         async with contextlib.AsyncExitStack() as stack:
-            if recorded and self._is_kept(recorded) and not task.build_choice.takes_tag:
+            is_enough = self._is_kept(recorded) and not (
+                task.build_choice.takes_tag and await self._inspect(spec.image)
+            )
+            if is_enough:
                 build: Image | None = recorded
             else:
                 is_pulled = await stack.enter_async_context(self._pulled.provide(spec))
