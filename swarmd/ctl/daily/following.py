@@ -116,7 +116,9 @@ class Operation:
             echo_wrapped(f"{_PAST[self._verb]} {self._subject} in {seconds:.1f} s")
             return ExitStatus.CLEAN
         if shows_output:
+            restart = words.command(f"restart {self._subject}")
             echo_wrapped(f"Nothing changed: {self._subject} already has this command and options")
+            echo_wrapped(f"If you have edited its code, run `{restart}` to load it")
             return ExitStatus.CLEAN
         remarks = [f"{item.name} {item.remark or 'is not running'}" for item in deployment.members]
         echo_wrapped(f"Nothing to {self._verb}: {words.listed(remarks)}")

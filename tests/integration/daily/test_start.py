@@ -356,3 +356,22 @@ def test_withdrawal_is_not_listed_as_an_exit(shell, tmp_path):
     (tmp_path / "ok").unlink()
     wait(lambda: "  unhealthy" in shell.run("explain app"), "the event")
     assert "Exits" not in shell.run("status app", None)
+
+
+@pytest.mark.parametrize("has_file", [False, True])
+def test_commands_name_the_code_that_they_do_not_manage(node, shell, has_file):
+    def release(value):
+        if not has_file:
+            return shell.run(f"start app --env A={value} -- sleep 1d")
+        web = {"image": "host", "command": "sleep 1d", "working_dir": ".", "network_mode": "host"}
+        web |= {"environment": {"A": value}, "deploy": {"update_config": {"monitor": "100ms"}}}
+        (shell.directory / "compose.yml").write_text(json.dumps({"services": {"web": web}}))
+        return shell.run("deploy --name app")
+
+    assert "edited" not in release("1") + release("2")
+    before, output = process(node), " ".join(release("2").split())
+    assert re.search("Nothing changed.*If you have edited", output)
+    follow(node, output, "swarmd restart")
+    assert process(node) != before
+    output = " ".join(shell.run("rollback app").split())
+    assert re.search(f"restored the settings of app.*, not the code in {shell.directory}", output)
