@@ -3,6 +3,8 @@
 import json
 import sys
 
+import pytest
+
 from tests.support.cluster import wait
 from tests.support.two_hosts import ask, sh
 
@@ -37,6 +39,38 @@ def test_loopback_listener_is_reported_and_stays_private(site, tmp_path):
     assert "private" == ask(node, "127.0.0.1", 8090)
     assert "ConnectionRefusedError" == ask(site.client, node.host.address, 8090)
     site.ctl("stack", "rm", "own")
+
+
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_replacement_that_listens_only_on_loopback_fails(site, tmp_path, order):
+    node, file = site.first, tmp_path / "stack.yml"
+
+    def deploy(address):
+        script = SERVER.replace('"127.0.0.1", 8090', f'"{address}", int(os.environ["PORT"])')
+        settings = {"order": order, "monitor": "2s"}
+        service = {
+            "image": "host",
+            "command": [sys.executable, "-Sc", f"import os{script}"],
+            "ports": ["8091:8091"],
+            "x-swarmd": {"auto_port": True},
+            "deploy": {
+                "placement": {"constraints": [f"node.id=={node.id}"]},
+                "update_config": settings,
+                "rollback_config": settings,
+            },
+        }
+        file.write_text(json.dumps({"services": {"api": service}}))
+        return node.ctl("stack", "deploy", "--rollback-on-failure", "-c", str(file), "lost")
+
+    def serving():
+        return site.ctl("service", "ps", "-q", "-f", "desired-state=running", "lost_api")
+
+    assert 0 == deploy("0.0.0.0").returncode
+    before, result = serving(), deploy("127.0.0.1")
+    assert (1, True) == (result.returncode, "as its predecessor did" in result.stderr)
+    assert (serving() == before) == (order == "start-first")
+    assert "private" == ask(site.client, node.host.address, 8091)
+    site.ctl("stack", "rm", "lost")
 
 
 def test_task_without_a_listener_stops_without_a_delay(site):

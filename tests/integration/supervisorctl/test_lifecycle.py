@@ -210,20 +210,27 @@ def test_boot_keeps_a_rollback_until_the_files_change(site):
     assert site.environment("web")["V"] == "3"
 
 
-@pytest.mark.parametrize("edit", ["deletion", "link"])
-def test_boot_after_a_rollback_notices_an_edit_that_changes_no_file(site, edit):
-    (other := site.directory / "other").write_text(f"[program:old]\n{SLEEP}")
-    for version in (1, 2):
-        site.programs(web=f"{SLEEP}environment=V={version}", old=SLEEP)
-        site.deploy()
-    site.shell.run("rollback supervisor")
+@pytest.mark.parametrize("edit", ["chmod", "deletion", "other program"])
+def test_boot_after_a_rollback_applies_only_the_other_edits(site, edit):
+    site.programs(web=f"{SLEEP}environment=V=1", old=SLEEP)
+    site.deploy()
+    site.programs(web=f"{SLEEP}environment=V=2", old=SLEEP, new=SLEEP)
+    site.deploy()
+    assert "restored the settings of" in site.shell.run("rollback supervisor")
     (file,) = site.directory.glob("*/old.conf")
-    file.unlink()
-    if edit == "link":
-        file.symlink_to(other)
-    boot(site)
-    site.wait(web="RUNNING")
-    assert site.environment("web")["V"] == "2"
+    if edit == "chmod":
+        file.with_name("web.conf").chmod(0o640)
+    elif edit == "deletion":
+        file.unlink()
+    else:
+        file.write_text(f"[program:old]\n{SLEEP}environment=V=3")
+    for _ in range(2):  # The first boot may add a revision.
+        boot(site)
+        site.wait(web="RUNNING", **({} if edit == "deletion" else {"old": "RUNNING"}))
+        assert site.environment("web")["V"] == "1"
+        listing = site.shell.run("status")
+        assert ("_old" in listing, "\nsupervisor_new" in listing) == (edit != "deletion", False)
+    assert edit != "other program" or site.environment("old")["V"] == "3"
 
 
 def test_exit_with_0_during_startsecs_is_a_problem(site):

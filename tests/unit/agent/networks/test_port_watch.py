@@ -4,6 +4,8 @@ import asyncio
 import contextlib
 from functools import partial
 
+import pytest
+
 from swarmd import api
 from swarmd.api.replicas import _observations
 from swarmd.concurrency import Watched, background
@@ -11,6 +13,7 @@ from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from tests.support.virtual_time import virtual_time
 from workers.agent.networks.ingress.listeners import Listener
+from workers.agent.networks.ingress.loopback import port_name
 from workers.agent.networks.ingress.port_watch import PortWatch
 from workers.agent.networks.view import RoutingView
 from workers.simulation.clock import SimulatedClock
@@ -28,9 +31,12 @@ class Host:
         self.own, self.others, self.scans = {80, 81}, set(), 0
         self.task = api.Task(id="t", endpoint={"ports": [{"target_port": 80}, {"target_port": 81}]})
 
+    address = "0.0.0.0"
+
     async def task_listeners(self, task):
         self.scans += 1
-        return [Listener("tcp", "0.0.0.0", port, str(port)) for port in self.own]
+        scope = {"is_loopback": self.address == "127.0.0.1"}
+        return [Listener("tcp", self.address, port, str(port), **scope) for port in self.own]
 
     def listening_ports(self, pid):
         return frozenset(self.own | self.others)
@@ -125,3 +131,24 @@ async def test_port_that_opens_on_demand_is_not_expected_of_the_next_task(tmp_pa
         assert "" == await host.error_after(3600)
         host.own = {80}
         assert ("", 0) == (await host.error_after(60), host.task.status.listen_seconds)
+
+
+@pytest.mark.parametrize("method", ["watch", "wait_served"])
+@pytest.mark.parametrize(
+    ("was_served", "seconds", "fails"), [(True, 60, True), (True, 5, False), (False, 60, False)]
+)
+@virtual_time
+async def test_lasting_loopback_listener_fails_if_its_port_was_served(
+    tmp_path, method, was_served, seconds, fails
+):
+    host = Host(tmp_path)
+    host.address = "127.0.0.1"
+    host.task.past.served_ports[:] = [port_name(host.task.endpoint.ports[0])] if was_served else []
+    watch = PortWatch(Watched(RoutingView()), host, host.dirs, SimulatedClock())
+    callbacks = (lambda _: None,) * 2 if method == "watch" else ()
+    result = asyncio.create_task(getattr(watch, method)(host.task, *callbacks))
+    await asyncio.sleep(seconds)
+    host.address = "0.0.0.0"
+    await asyncio.sleep(60)
+    assert fails == (result.done() and "as its predecessor did" in result.result())
+    result.cancel()

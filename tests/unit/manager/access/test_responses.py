@@ -11,7 +11,11 @@ from swarmd.api.protos.explain_pb2 import ExplainServiceResponse
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalEntry
 from swarmd.api.protos.maintenance_pb2 import PlanResponse
-from swarmd.api.protos.revisions_pb2 import Revision
+from swarmd.api.protos.revisions_pb2 import (
+    ListRevisionsResponse,
+    ListStackRevisionsResponse,
+    Revision,
+)
 from swarmd.security.identity import UnixAccount
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
@@ -110,3 +114,11 @@ def test_interpolated_settings_are_masked_and_an_operator_can_still_scale(view):
     assert {labels.STACK: STACK, "headers.Authorization": "Bearer ***"} == shown.annotations.labels
     shown.replicated.replicas = 2
     assert spec.task == operations.match(spec, shown, is_redacted=True).task
+
+
+def test_viewer_learns_no_value_from_a_rollback_target_or_a_digest(view):
+    response = ListRevisionsResponse(rollback={"spec": SPEC})
+    assert VALUE not in str(view(response))
+    assert VALUE in str(view(response, Grant.DEPLOYER, STACK))
+    assert view(ListRevisionsResponse(rollback={"refusal": "none"}), stack=STACK).rollback.refusal
+    assert not view(ListStackRevisionsResponse(rejected={"bookshop_web": b"x"})).rejected

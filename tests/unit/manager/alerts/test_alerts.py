@@ -22,6 +22,7 @@ from tests.support.store_helpers import add, edit
 from tests.unit.manager.alerts.cluster import Cluster, new_node, new_service
 from workers.manager.alerts import delivery, grouping, targets
 from workers.manager.alerts.detection import Observation
+from workers.manager.alerts.text import format_time
 
 State, NodeState, Update = api.TaskState, api.NodeStatus.State, api.UpdateStatus.UpdateState
 
@@ -389,7 +390,8 @@ async def test_only_an_unexpected_exit_is_reported(cluster, status, desired, exp
     await add(cluster.store, task)
     await edit(cluster.store, task, lambda task: task.status.CopyFrom(api.TaskStatus(**status)))
     await cluster.run_for(10)
-    text = f"task {tasks.name(task)} exited with 3; see `swarmctl logs web`"
+    moment = format_time(tasks.since(cluster.store.view().tasks.get(task.id)))
+    text = f"at {moment}, task {tasks.name(task)} exited with 3; see `swarmctl logs web`"
     assert [alert["text"] for alert in cluster.sent] == [text] * expected
 
 
@@ -445,3 +447,9 @@ async def test_alerts_of_one_commit_are_sent_in_the_order_of_their_causes(cluste
     await cluster.store.update(lose_all)
     await cluster.run_for(5)
     assert [alert["node_id"] for alert in cluster.sent] == [node.id for node in members]
+
+
+async def test_delayed_crashes_are_not_reported_after_the_recovery(cluster):
+    await cluster.crash(await new_service(cluster), 8, uptime=10)
+    await cluster.run_for(1200)
+    assert cluster.events == ["service.exited", "service.crash-loop", "service.recovered"]

@@ -1,0 +1,95 @@
+"""Local builds that 0.7.0 has deployed, on an upgraded node and in a half-upgraded cluster."""
+
+import contextlib
+import itertools
+import os
+import subprocess
+
+import psutil
+import pytest
+
+from tests.support.cluster import wait
+from tests.support.docker_engine import IMAGE
+from tests.support.paths import ROOT
+from tests.support.quorum import join_environment
+from tests.support.releases import (
+    RELEASES,
+    UpgradableNode,
+    check_out,
+    install_release,
+    switch_release,
+)
+
+pytestmark = pytest.mark.timeout(400)
+NUMBERS = itertools.count()
+
+
+@pytest.mark.parametrize("upgraded", ["both", "manager", "worker"])
+def test_builds_of_0_7_are_rolled_back(dockerd, tmp_path, upgraded):
+    name = f"127.0.0.1:1/app{next(NUMBERS)}"
+
+    def build(version):
+        base = client.create_container(IMAGE, "true")
+        client.commit(base, name, "latest", changes=[f"ENV V={version}"])
+        client.remove_container(base)
+
+    def run(*args):
+        command = [manager.root / "current/bin/swarmd", *args]
+        variables = {"DOCKER_HOST": dockerd.address, "SWARMD_STATE_DIR": str(manager.state_dir)}
+        environment = os.environ | manager.environment | variables
+        result = subprocess.run(
+            command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
+        )
+        assert 0 == result.returncode, result.stdout + result.stderr
+        return result.stdout
+
+    def process():
+        (pid,) = manager.settled().values()
+        return psutil.Process(pid)
+
+    (tmp_path / "compose.yml").write_text(
+        f"{{name: shop, services: {{app: {{image: '{name}', command: sleep 1000,"
+        " network_mode: host, stop_signal: SIGKILL, deploy: {update_config: {monitor: 1s},"
+        " rollback_config: {monitor: 1s}, restart_policy: {delay: 0s}}}}}"
+    )
+    with contextlib.ExitStack() as stack:
+        client = stack.enter_context(dockerd.client())
+        manager = stack.enter_context(UpgradableNode("--engine-addr=supervisor://"))
+        worker = stack.enter_context(UpgradableNode(f"--engine-addr={dockerd.address}"))
+        source = check_out(RELEASES["0.7.0"], tmp_path / "source")
+        old, new = (
+            install_release(source, tmp_path / "old"),
+            install_release(ROOT, tmp_path / "new"),
+        )
+        for node in (manager, worker):
+            node.use(old)
+        manager.start()
+        token = manager.ctl("cluster", "join-token", "-q", "worker").stdout.strip()
+        worker.environment |= join_environment(manager) | {"SWARMD_JOIN_TOKEN": token}
+        worker.start()
+        for version in (1, 2):
+            build(version)
+            run("deploy")
+        if upgraded == "both":
+            build(3)
+            run("restart", "shop")
+        before = process()
+        for node in {"both": (manager, worker), "manager": [manager], "worker": [worker]}[upgraded]:
+            switch_release(node, new)
+        if upgraded == "both":
+            history = ("service", "history", "--format={{.Revision}}", "shop_app")
+            wait(lambda: "3" in manager.ctl(*history).stdout, "the record of the third build")
+            wait(lambda: len(client.images("0.swarmd.invalid/*")) == 3, "the tags")
+            client.prune_containers()
+            client.prune_images()
+        build(4)
+        assert process() == before
+        version = before.environ()["V"]
+        before.kill()
+        wait(lambda: set(manager.settled().values()) - {before.pid}, "the replacement")
+        assert process().environ()["V"] == version
+        run("rollback", "--to=1", "shop")
+        assert process().environ()["V"] == "1"
+        run("rm", "shop")
+        assert 0 == worker.swarmd("leave", "--force").returncode
+        assert upgraded == "manager" or not client.images("0.swarmd.invalid/*")

@@ -1,0 +1,131 @@
+"""The leader records the local builds that agents report."""
+
+import pytest
+
+from swarmd import api
+from swarmd.api import labels, tasks
+from swarmd.api.lifecycle import stopping
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.releases import _builds
+from swarmd.store import by
+from tests.unit.manager.deployments.stacks import member
+from tests.unit.manager.history.releases import spec
+
+ONE, TWO = (f"sha256:{digit * 64}" for digit in "12")
+
+
+def web(build="", version=1):
+    own = {labels.STACK_IMAGE: "app"} | ({labels.IMAGE_ID: build} if build else {})
+    return member("web", version, own, image="app")
+
+
+def current(plane):
+    (task,) = filter(tasks.is_wanted, plane.store.view().tasks.find(by.service(plane.service().id)))
+    return task
+
+
+async def report(plane, image_id, **fields):
+    task = current(plane)
+    status = api.TaskStatus(build={"image_id": image_id, **fields})
+    status.MergeFrom(api.TaskStatus(state=task.status.state))
+    await plane.send(plane.agents[task.node_id], task, status)
+    await plane.wait(20)
+
+
+async def builds(plane):
+    return [_builds.of_spec(item.spec) for item in (await plane.history()).revisions]
+
+
+async def restart(plane):
+    await plane.begin_operation(Deployment.RESTART, service_ids=[plane.service().id])
+    await plane.settle()
+    await plane.advance(1)
+
+
+@pytest.mark.parametrize("first", [web(), spec("web", image="app")], ids=["stack", "service"])
+async def test_first_report_completes_the_revision(plane, first):
+    await plane.apply(first)
+    await plane.wait(20)
+    task = current(plane)
+    await report(plane, ONE)
+    assert ([ONE], task.id) == (await builds(plane), current(plane).id)
+    await plane.crash(plane.service())
+    await plane.wait(20)
+    assert (ONE, False) == (_builds.of_task(current(plane)), current(plane).build_choice.takes_tag)
+
+
+@pytest.mark.parametrize(("tagged", "expected"), [(ONE, [ONE]), (TWO, [ONE, TWO])])
+@pytest.mark.parametrize("command", ["restart", "stop and start"])
+async def test_start_by_hand_records_another_build(plane, command, tagged, expected):
+    await plane.run(web(ONE))
+    if command == "restart":
+        await restart(plane)
+    else:
+        await plane.apply(stopping.stopped(plane.service().spec))
+        await plane.wait(20)
+        await plane.apply(stopping.started(plane.service().spec))
+    task = current(plane)
+    assert task.build_choice.takes_tag
+    await report(plane, tagged)
+    assert (expected, task.id) == (await builds(plane), current(plane).id)
+    await plane.crash(plane.service())
+    await plane.wait(20)
+    assert not current(plane).build_choice.takes_tag
+
+
+@pytest.mark.parametrize("kind", ["stack", "revision", "previous spec"])
+@pytest.mark.parametrize("is_from_0_7", [False, True])
+async def test_every_rollback_restores_the_record(plane, kind, is_from_0_7):
+    await plane.run(web(ONE))
+    await restart(plane)
+    if is_from_0_7:  # Its restarts adopted a build without recording it.
+        await plane.change(plane.service(), lambda service: service.ClearField("adoption"))
+    await report(plane, TWO)
+    replaced = current(plane)
+    if kind == "stack":
+        await plane.run(action=Deployment.ROLLBACK)
+    else:
+        await (plane.restore(1) if kind == "revision" else plane.roll_back())
+    await plane.wait(20)
+    task = current(plane)
+    assert (ONE, "app") == (_builds.of_task(task), task.spec.container.image)
+    assert (False, [TWO]) == (task.build_choice.takes_tag, task.build_choice.undone)
+    assert task.id != replaced.id
+
+
+async def test_node_with_a_build_of_its_own_changes_no_record(plane):
+    await plane.run(web(ONE))
+    for _ in range(2):
+        await report(plane, TWO, lacks_recorded=True)
+        await restart(plane)
+    assert [ONE] == await builds(plane)
+
+
+async def test_client_that_omits_the_record_does_not_lose_it(plane):
+    await plane.run(web(ONE))
+    await plane.apply(web())
+    assert Deployment.NONE == (await plane.run(web())).members[0].change
+    await plane.apply(web(version=2))  # As in Docker, its new tasks get the current tag.
+    assert [ONE, ""] == await builds(plane)
+
+
+async def test_record_does_not_apply_to_another_image(plane):
+    await plane.run(web(ONE))
+    other = web(ONE)
+    other.task.container.image = "other"
+    assert not _builds.of_spec(other)  # as an older manager stores it
+    await plane.apply(other)
+    assert labels.IMAGE_ID not in plane.service().spec.annotations.labels
+
+
+async def test_older_agent_gets_the_id_of_the_restored_build(plane):
+    for build in (ONE, TWO):
+        await plane.run(web(build))
+
+    def downgrade(node):
+        plugins = node.description.engine.plugins
+        plugins.remove(next(item for item in plugins if item.name == "task.build"))
+
+    await plane.change(plane.node("a"), downgrade)
+    await plane.run(action=Deployment.ROLLBACK)
+    assert ONE == current(plane).spec.container.image
