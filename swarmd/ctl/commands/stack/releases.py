@@ -58,8 +58,8 @@ async def history(control: Control, name: str, *, output_format: str) -> None:
     "revision",
     type=click.IntRange(min=1),
     metavar="REVISION",
-    help="Restore this revision from `stack history` (default: the last one that worked before the"
-    " last deployment)",
+    help="Restore this revision from `stack history` (default: the last different one that has not"
+    " failed)",
 )
 @deployment_options
 @with_control
