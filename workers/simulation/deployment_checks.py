@@ -212,7 +212,9 @@ class DeploymentChecker:
         working, histories = _last_working(old), tx.stack_histories.find()
         if working is None or not coverage.applies("retained", {"stack is removed": not histories}):
             return
-        kept = _last_working(histories[0])
+        # A success may be withdrawn, but the revision stays.
+        same = (item for item in histories[0].revisions if item.number == working.number)
+        kept = next(same, None) or _last_working(histories[0])
         if kept is None or kept.number < working.number:
             yield "retained", f"revision {working.number} worked last, but is gone"
             return

@@ -54,12 +54,14 @@ def apply(
 
 
 def confirm(tx: WriteTx, stack: str, note: RevisionNote, now: float, seen: Collection[str]) -> None:
-    """Record a success if each service has converged, or was `seen` to, and is not bad."""
+    """Record a success if each service works. A deployment has just `seen` some converge."""
     for service in stack_history.list_services(tx, stack):
-        is_bad = not runs.has_schedule(service) and verdict.is_bad(tx, service, now)
-        if is_bad or migrations.is_outstanding(tx, service):
+        if verdict.is_failing(tx, service, now) or migrations.is_outstanding(tx, service):
             return
-        if service.id not in seen and not statuses.has_converged(tx, service, now):
+        if service.id in seen:
+            continue
+        is_bad = not runs.has_schedule(service) and verdict.is_bad(tx, service, now)
+        if is_bad or not statuses.has_converged(tx, service, now):
             return
     _record_success(tx, stack, note)
 

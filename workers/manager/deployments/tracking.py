@@ -223,7 +223,7 @@ class Tracker:
         for member, status in excuses.apply(tx, deployment, current):
             statuses[member.name] = status
             verdict = self._confirm(tx, deployment, member, status, now)
-            if verdict is Verdict.CONVERGED and _is_on_trial(tx, deployment, status, now):
+            if verdict is Verdict.CONVERGED and _is_on_trial(tx, deployment, member, status, now):
                 verdict = Verdict.WAITING
             if verdict is Verdict.CONVERGED:
                 self._converged.setdefault(member.name, (now, status.progress.task_ids))
@@ -288,23 +288,27 @@ class Tracker:
         return self._monotonic - known[1]
 
 
-def _is_on_trial(tx: ReadTx, deployment: Deployment, status: Status, now: float) -> bool:
+def _is_on_trial(
+    tx: ReadTx, deployment: Deployment, member: Member, status: Status, now: float
+) -> bool:
     """Watch a command's change or restart for longer than its first start, which broke nothing.
 
-    It also has to outlast the crashes that happen during it, or that precede a restart.
+    Any update or restart also has to outlast the early crashes of its release.
     """
     task_ids = status.progress.task_ids
     if status.progress.goal != "running" or not task_ids or deployment.state != Deployment.RUNNING:
         return False
     is_restart = deployment.action == Deployment.RESTART
-    is_change = deployment.action == Deployment.SERVICE_CHANGE and deployment.checkpoint.revision
-    if not (is_restart or is_change):
-        return False
     running = filter(tasks.is_running, filter(None, map(tx.tasks.get, task_ids)))
-    if any(early_crashes.is_crashing(task, now) for task in running):
+    is_replaced = is_restart or member.change == Deployment.UPDATE
+    if is_replaced and any(early_crashes.is_crashing(task, now) for task in running):
         return True
-    is_watched = is_change or labels.STARTED_BY in status.service.spec.annotations.labels
-    return bool(is_watched) and _uptime(tx, status, now) < _TRIAL_SECONDS
+    if is_restart:
+        is_watched = labels.STARTED_BY in status.service.spec.annotations.labels
+    else:
+        is_change = deployment.action == Deployment.SERVICE_CHANGE
+        is_watched = is_change and bool(deployment.checkpoint.revision)
+    return is_watched and _uptime(tx, status, now) < _TRIAL_SECONDS
 
 
 def _awaits_agent(tx: ReadTx, status: Status, since: float) -> bool:

@@ -4,6 +4,7 @@
 that revision. `stack_history.mark_failures` derives the failures of a stack from these verdicts.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 from swarmd import api
@@ -11,7 +12,7 @@ from swarmd.api import services, tasks
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.releases import canaries, verdicts
-from swarmd.api.replicas import releases
+from swarmd.api.replicas import failures, releases
 from swarmd.api.replicas.state import State
 from swarmd.api.replicas.summary import Summary
 from swarmd.store import ReadTx, by
@@ -39,10 +40,15 @@ def is_bad(
         return True
     if services.is_job(service):
         return is_change and _has_only_failed_runs(tx, service)
+    own = tx.tasks.find(by.service(service.id))
+    new = [task for task in own if not releases.is_outdated(task, service)]
+    if records.can_have(tx, service) and any(map(failures.last, new)):
+        return True  # Between two crashes, it may seem to run.
     if successor is None:
         return False
+    is_abandoned = is_on_trial and _never_became_ready(new, now)
     return canaries.is_active(service) or (
-        is_on_trial and _is_abandoned(tx, service, successor, now)
+        is_abandoned and unfinished_updates.replaces_tasks(tx, service, successor)
     )
 
 
@@ -74,15 +80,11 @@ def _has_only_failed_runs(tx: ReadTx, job: api.Service) -> bool:
     return bool(states) and api.TaskState.COMPLETE not in states
 
 
-def _is_abandoned(tx: ReadTx, service: api.Service, successor: api.ServiceSpec, now: float) -> bool:
-    """Return whether the successor replaces tasks that were tried, and have not become ready."""
-    own = tx.tasks.find(by.service(service.id))
-    new = [task for task in own if not releases.is_outdated(task, service)]
+def _never_became_ready(new: Sequence[api.Task], now: float) -> bool:
     if any(tasks.is_running(task) or tasks.has_completed(task) for task in new):
         return False
-    was_tried = any(
+    return any(
         (task.status.state == api.TaskState.STARTING or task.status.err)
         and now - tasks.created(task) >= _START_SECONDS
         for task in new
     )
-    return was_tried and unfinished_updates.replaces_tasks(tx, service, successor)
