@@ -85,6 +85,7 @@ def test_retry_is_recorded_and_a_broken_build_is_undone(app):
     app.build(1, deploy=0)
     assert "back at revision" in app.build("broken", deploy=1)
     assert app.version == "1"
+    app.build("broken")  # In containerd's store, this has another ID.
     assert "keeps build" in app.run(f"swarmd restart {app.name}")
     assert app.version == "1"
     app.build(2, deploy=0)
@@ -125,10 +126,25 @@ def test_docker_client_keeps_and_restores_the_record(app):
     assert app.version == "1"
 
 
+def test_single_service_is_updated_by_its_tag(app):
+    name = f"{app.name}_web"
+    app.build(1)
+    flags = "--network host --stop-signal KILL --update-monitor 1s --rollback-monitor 1s"
+    app.run(f"swarmctl service create --name {name} {flags} {app.name}")
+    for version, tag in (("2", app.name), ("3", f"{app.name}:latest")):
+        app.build(version)
+        app.run(f"swarmctl service update --image {tag} {name}")
+        assert app.version == version
+    app.run(f"swarmd rollback --to 1 {name}")
+    assert app.version == "1"
+    app.run(f"swarmd rm {name}")
+
+
 def test_rollback_to_a_deleted_build_fails_and_stops_nothing(app):
     app.build(1, deploy=0)
     app.build(2, deploy=0)
     container = app.container
+    assert "recorded build stays" in app.run("DOCKER_HOST=unix:///missing swarmd deploy")
     app.run(f"docker system prune -af; docker image inspect {app.name}")
     assert "lacks build" in app.run(f"swarmd rollback {app.name}", 1)
     assert app.container == container

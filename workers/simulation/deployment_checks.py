@@ -4,7 +4,6 @@ The simulation has one stack. A release is the container spec of each of its ser
 """
 
 import copy
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
@@ -13,6 +12,7 @@ from swarmd.api import labels, services
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.protos.revisions_pb2 import Revision, StackHistory, StackRevision
+from swarmd.api.releases import deployments
 from swarmd.store import Created, Deleted, ReadTx, by
 from workers.simulation import coverage, model
 from workers.simulation.engine import BAD_RELEASE
@@ -57,7 +57,9 @@ class DeploymentChecker:
         self._returned_at: dict[str, int] = {}  # the version at which each node was last down
         self._started_at: dict[str, int] = {}  # the first version of each deployment
         self._has_run: set[tuple[str, str]] = set()
-        self._crashed: Counter[str] = Counter()  # by container spec
+        self._crashed: set[str] = set()  # the specs that failed before they were replaced
+        self._untried: set[str] = set()  # the specs that succeeded because they were stopped
+        self._targets: set[int] = set()
         self._deployed: tuple[int, Release] = 0, {}  # the last success without a defect
 
     def check(self, tx: ReadTx, events: Sequence[Any], actor: str) -> Violations:
@@ -69,7 +71,9 @@ class DeploymentChecker:
             if task.status.state in (model.RUNNING, model.COMPLETE):
                 self._has_run.add((task.service_id, str(task.spec.container)))
             elif task.status.state == api.TaskState.FAILED:
-                self._crashed[str(_normalized(task.spec.container))] += 1
+                service = tx.services.get(task.service_id) or api.Service()
+                if task.spec.container == service.spec.task.container:
+                    self._crashed.add(str(_normalized(task.spec.container)))
         for event in (event for event in events if isinstance(event.object, api.Node)):
             if getattr(event, "old", event.object).status.state == api.NodeStatus.State.DOWN:
                 self._returned_at[event.object.id] = event.object.meta.version.index
@@ -98,8 +102,7 @@ class DeploymentChecker:
             if new.restored != old.restored and not self.requests[new.id].revision:
                 yield from self._check_target(new, _release(previous))
             if new.state == Deployment.SUCCEEDED:
-                if new.action == Deployment.DEPLOY and not _has_defect(_release(current)):
-                    self._deployed = new.revision, _release(current)
+                self._remember_success(new, current)
                 yield from self._check_success(tx, new, current)
             elif new.state == Deployment.ROLLED_BACK:
                 yield from self._check_rollback(tx, new, current)
@@ -112,16 +115,31 @@ class DeploymentChecker:
                 if revision.members == last.members:
                     self._releases[revision.number] = release
 
+    def _remember_success(self, deployment: Deployment, current: Services) -> None:
+        release = _release(current)
+        if deployment.action not in deployments.OPERATIONS:
+            stopped = (name for name, item in current.items() if stopping.is_stopped(item.spec))
+            self._untried.update(str(release[name]) for name in stopped)
+        if deployment.action == Deployment.DEPLOY and not _has_defect(release):
+            self._deployed = deployment.revision, release
+
     def _check_target(self, deployment: Deployment, previous: Release) -> Violations:
         """Judge a rollback's choice by its programs' defects, and not by the history's marks."""
-        coverage.evaluate("good-target")
+        is_repeated = deployment.restored in self._targets
+        self._targets.add(deployment.restored)
+        if not coverage.applies("good-target", {"repeated rollback": is_repeated}):
+            return
         release, subject = self._releases[deployment.restored], describe(deployment)
         for name, container in sorted(release.items()):
-            has_crashed = BAD_RELEASE in container.env and self._crashed[str(container)]
-            if has_crashed and container != previous.get(name):
+            has_crashed = BAD_RELEASE in container.env and str(container) in self._crashed
+            if (
+                has_crashed
+                and str(container) not in self._untried
+                and container != previous.get(name)
+            ):
                 yield "good-target", f"{subject} restores the broken release of {name}"
         number, deployed = self._deployed
-        is_healthy = not any(self._crashed[str(container)] for container in deployed.values())
+        is_healthy = not any(str(container) in self._crashed for container in deployed.values())
         if deployment.action == Deployment.DEPLOY and is_healthy and deployment.restored < number:
             yield "good-target", f"{subject} goes back beyond revision {number}, which works"
 

@@ -24,7 +24,7 @@ from swarmd.api.lifecycle import manual_changes
 from swarmd.api.networking import domains
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.revisions_pb2 import GetSecretMatchRequest
-from swarmd.api.releases import _builds, canaries
+from swarmd.api.releases import canaries
 from swarmd.api.releases.equivalence import keep_stored_form
 from swarmd.api.releases.payload_versions import base_name, next_version
 from swarmd.api.runtime import confinement, replica_data, secret_env
@@ -282,6 +282,8 @@ async def resolve_specs(
     changed, builds = set[str](), dict[str, local_images.Build]()
     if settings.resolve_image != "changed":
         builds = await asyncio.to_thread(local_images.find_builds, desired, existing)
+        if unseen := local_images.describe_unseen(desired, builds):
+            warn(unseen)
     for name, spec in desired.items():
         stored = current_specs.get(name, api.ServiceSpec())
         keep_stored_form(spec, stored)
@@ -295,9 +297,7 @@ async def resolve_specs(
             if current.spec != manual_changes.keep(spec, current):
                 changed.add(name)
                 canaries.only_scales(current, spec)  # fail before any service is updated
-        # The manager adds a missing record itself, without a revision or another run of a job.
-        if build and (spec.task != stored.task or _builds.of_spec(stored)):
-            build.record(spec)
+        local_images.apply(spec, stored, build)
     built = [desired[name] for name in stack.built]
     for text in await asyncio.to_thread(local_images.unpushed_warnings, built):
         warn(text)

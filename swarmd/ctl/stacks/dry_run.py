@@ -9,7 +9,7 @@ from swarmd.api.display.words import counted
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import manual_changes, reloads
 from swarmd.api.protos import revisions_pb2 as messages
-from swarmd.api.releases import revisions, spec_diff
+from swarmd.api.releases import _builds, revisions, spec_diff
 from swarmd.api.runtime import secret_env
 from swarmd.api.settings import options
 from swarmd.command_line.warning import format_warning
@@ -161,7 +161,9 @@ def _describe_effects(
     current: api.Service, spec: api.ServiceSpec, replaced: Iterable[str]
 ) -> Iterator[str]:
     is_forced = spec.task.force_update != current.spec.task.force_update
-    if is_forced:
+    if _builds.is_rebuilt(current.spec, spec):
+        yield "Runs the new build of its image"
+    elif is_forced:
         yield "Restarts because a dependency changes"
     if services.is_job(current):
         waits = runs.has_schedule(api.Service(spec=spec)) and not is_forced

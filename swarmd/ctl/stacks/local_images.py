@@ -73,6 +73,22 @@ def unpushed_warnings(specs: Iterable[api.ServiceSpec]) -> list[str]:
     ]
 
 
+def apply(spec: api.ServiceSpec, stored: api.ServiceSpec, build: Build | None) -> None:
+    """Record a service's build. The manager adds a missing record itself, without a revision."""
+    if build and (spec.task != stored.task or _builds.of_spec(stored)):
+        build.record(spec)
+
+
+def describe_unseen(specs: Mapping[str, api.ServiceSpec], builds: Mapping[str, Build]) -> str:
+    """Return a warning if recorded builds could not be compared with their tags, or ""."""
+    unseen = (spec for name, spec in specs.items() if name not in builds and _builds.of_spec(spec))
+    tags = ", ".join(sorted({spec.task.container.image for spec in unseen}))
+    return tags and (
+        f"cannot read {tags} from this host's Docker Engine, so the recorded build stays: to deploy"
+        " a new one, run this command on its server as a user who can use Docker"
+    )
+
+
 def volume_warnings(specs: Iterable[api.ServiceSpec]) -> list[str]:
     """Name the anonymous volumes, which Compose keeps and a cluster does not. This blocks."""
     specs = [
@@ -111,7 +127,11 @@ def _inspect(client: Any, image: str) -> dict[str, Any]:
 
 
 def _compare(client: Any, service: api.Service, tag: str, image: Mapping[str, Any]) -> Build:
-    if service.spec.annotations.labels.get(labels.STACK_IMAGE) != tag:
+    tags = (
+        service.spec.task.container.image,
+        service.spec.annotations.labels.get(labels.STACK_IMAGE, ""),
+    )
+    if images.identifier(tag) not in map(images.identifier, tags):
         return Build(image["Id"])
     recorded = service.spec.annotations.labels.get(labels.IMAGE_ID, "")
     kept = _inspect(client, recorded) if recorded else {}

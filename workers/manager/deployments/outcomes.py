@@ -1,6 +1,6 @@
 """The transactions that continue, roll back and end a deployment."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from random import Random
 from typing import Final
 
@@ -8,7 +8,7 @@ from swarmd import api
 from swarmd.api import tasks, times
 from swarmd.api.jobs import runs
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.api.protos.revisions_pb2 import RevisionNote, StackRevision
+from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackRevision
 from swarmd.api.releases import deployments, payload_versions
 from swarmd.store import WriteTx, by
 from workers.manager.control import restore
@@ -17,7 +17,6 @@ from workers.manager.history import (
     migrations,
     recording,
     secret_rotation,
-    service_history,
     stack_history,
     verdict,
 )
@@ -137,6 +136,8 @@ def _restore_checkpoint(tx: WriteTx, deployment: Deployment, now: float, rng: Ra
     earlier = Deployment(rollback_members=deployment.rollback_members).rollback_members
     changed = {member.name for member in deployment.members if member.change and not earlier}
     history = restore.read_stack(tx, deployment.subject, now)
+    target = restore.get_revision(history, deployment.checkpoint.revision)
+    originals = restore.members_of(tx, target, {})  # The restoration may prune them.
     skipped = {
         name
         for name in changes.running_migrations(tx, deployment.subject)
@@ -158,7 +159,7 @@ def _restore_checkpoint(tx: WriteTx, deployment: Deployment, now: float, rng: Ra
     del deployment.rollback_members[:]
     deployment.rollback_members.extend(members.values())
     deployment.restored = deployment.checkpoint.revision
-    report_secrets(tx, deployment, restore.get_revision(history, deployment.restored))
+    report_secrets(tx, deployment, originals)
 
 
 def cancel(tx: WriteTx, deployment: Deployment, author: str, now: float, rng: Random) -> None:
@@ -200,12 +201,13 @@ def _warn(deployment: Deployment, warnings: Iterable[str]) -> None:
             deployment.warnings.append(warning)
 
 
-def report_secrets(tx: WriteTx, deployment: Deployment, restored: StackRevision) -> None:
+def report_secrets(
+    tx: WriteTx, deployment: Deployment, restored: Mapping[str, Revision | None]
+) -> None:
     """Add a warning for each secret whose rotation a rollback has kept or undone."""
     for name, service in sorted(changes.by_name(tx, deployment.subject).items()):
-        if (member := restored.members.get(name)) and service.spec.task.container.secrets:
-            revision = service_history.find(tx, member.service_id, member.revision)
-            _warn(deployment, secret_rotation.describe(tx, service, revision))
+        if name in restored:
+            _warn(deployment, secret_rotation.describe(tx, service, restored[name]))
 
 
 def mark_attempt(tx: WriteTx, stack: str, *, failed: bool) -> None:

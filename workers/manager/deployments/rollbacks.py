@@ -76,12 +76,13 @@ class Rollback:
         if failed is not None and failed.state != Deployment.ROLLED_BACK:
             target.stopped[:] = failed.checkpoint.stopped
         deployment.restored, before = revision.number, self._services()
+        originals = restore.members_of(tx, revision, {})  # The restoration may prune them.
         deployment.members.extend(
             changes.restore_stack(tx, history, target, self._note(), self.rng)
         )
         restored = (item.spec for item in self._services())
         DataChanges(tx, restored, before, deployment.origin, is_pruned=True).report(deployment)
-        outcomes.report_secrets(tx, deployment, revision)
+        outcomes.report_secrets(tx, deployment, originals)
 
     def _end_canaries(self) -> bool:
         """Give each canary the release of the other replicas, and return whether there was one."""

@@ -38,6 +38,7 @@ _UNSTORED_SECONDS: Final = 60.0
 _ORCHESTRATOR_SECONDS: Final = 2.0  # the time allowed for creating a global service's tasks
 _TRIAL_SECONDS: Final = 5.0
 _GIVE_WAY_SECONDS: Final = 10.0
+_REPLACEMENTS: Final = (Deployment.UPDATE, Deployment.RETRY, Deployment.RESTORE)
 _MAX_FAILURES: Final = 10
 _MAX_MESSAGE_CHARS: Final = 1_000
 
@@ -293,14 +294,14 @@ def _is_on_trial(
 ) -> bool:
     """Watch a command's change or restart for longer than its first start, which broke nothing.
 
-    Any update or restart also has to outlast the early crashes of its release.
+    Any update, rollback or restart also has to outlast the early crashes of its release.
     """
     task_ids = status.progress.task_ids
     if status.progress.goal != "running" or not task_ids or deployment.state != Deployment.RUNNING:
         return False
     is_restart = deployment.action == Deployment.RESTART
     running = filter(tasks.is_running, filter(None, map(tx.tasks.get, task_ids)))
-    is_replaced = is_restart or member.change == Deployment.UPDATE
+    is_replaced = is_restart or member.change in _REPLACEMENTS
     if is_replaced and any(early_crashes.is_crashing(task, now) for task in running):
         return True
     if is_restart:

@@ -4,6 +4,7 @@ A task runs the build that its spec has recorded. It takes the current tag if th
 after a start or restart by hand. Its node then reports the build, and `record` stores that.
 """
 
+from collections.abc import Iterator
 from itertools import pairwise
 from typing import Final
 
@@ -15,21 +16,23 @@ from swarmd.api.releases import _builds, canaries, revisions
 from swarmd.api.replicas.releases import has_release
 from swarmd.api.settings import kinds
 from swarmd.store import ReadTx, WriteTx, by
-from workers.manager.history import recording, records, service_history
+from workers.manager.history import recording, records, service_history, stack_history
 
 _LABELS: Final = (labels.IMAGE_ID, labels.IMAGE_TAG, labels.REPLACED_IMAGES)
 
 
 def carry_over(spec: api.ServiceSpec, old: api.ServiceSpec) -> None:
-    """Keep the record if a client omits it but replaces no task. Drop it for another image."""
+    """Keep the record if a client omits it but replaces no task. Drop it if one names an image."""
     new_labels, old_labels = spec.annotations.labels, old.annotations.labels
     if labels.IMAGE_ID not in old_labels:
         return
     if labels.IMAGE_ID not in new_labels and spec.task == old.task:
         new_labels.update({key: old_labels[key] for key in _LABELS if key in old_labels})
-    elif new_labels.get(labels.IMAGE_ID) == old_labels[labels.IMAGE_ID]:
-        is_stale = not _builds.of_spec(spec) and not _builds.has_same_image(spec, old)
-        for key in _LABELS if is_stale else ():
+    is_copied = all(
+        new_labels.get(key) == old_labels.get(key) for key in (*_LABELS, labels.STACK_IMAGE)
+    )
+    if is_copied and spec.task.container.image != old.task.container.image:
+        for key in _LABELS:
             new_labels.pop(key, None)
 
 
@@ -50,13 +53,21 @@ def instruct(tx: ReadTx, service: api.Service, task: api.Task) -> None:
         return
     is_adopting = _is_adopting(service) and task.spec_version == service.spec_version
     task.build_choice.takes_tag = is_adopting or services.is_job(service)
-    undone = set()
-    for earlier, later in reversed(list(pairwise(service_history.stored(tx, service.id)))):
-        if later.note.cause in recording.ROLLBACKS:
-            undone.add(_builds.of_spec(earlier.spec))
-        elif _builds.of_spec(earlier.spec) != _builds.of_spec(later.spec):
-            break
+    # A restart of the stack adopts a build for its services, and leaves its jobs to take the tag.
+    stack = stack_history.stack_of(service.spec) if task.build_choice.takes_tag else ""
+    others = stack_history.list_services(tx, stack) if stack else []
+    users = {service.id, *(item.id for item in others if _builds.of_spec(item.spec) == build)}
+    undone = {image_id for key in users for image_id in _undone(tx, key)}
     task.build_choice.undone[:] = sorted(undone - {"", build})
+
+
+def _undone(tx: ReadTx, service_id: str) -> Iterator[str]:
+    """Yield the builds that rollbacks have replaced since another change last set the build."""
+    for earlier, later in reversed(list(pairwise(service_history.stored(tx, service_id)))):
+        if later.note.cause in recording.ROLLBACKS:
+            yield _builds.of_spec(earlier.spec)
+        elif _builds.of_spec(earlier.spec) != _builds.of_spec(later.spec):
+            return
 
 
 def has_news(tx: ReadTx, service: api.Service) -> bool:
@@ -95,7 +106,7 @@ def record(tx: WriteTx, service_id: str, now: float) -> None:
 def _complete_revision(tx: WriteTx, service: api.Service, build: str) -> None:
     """Add the first record to every copy of the current revision."""
     current, image = service_history.read(tx, service)[-1], service.spec.task.container.image
-    is_proved = records.is_proved(tx, current)
+    is_recorded = records.is_recorded(tx, current)
     if service.HasField("previous_spec") and revisions.is_same(service.previous_spec, service.spec):
         _builds.record(service.previous_spec.annotations, image, build)
     _builds.record(service.spec.annotations, image, build)
@@ -103,7 +114,7 @@ def _complete_revision(tx: WriteTx, service: api.Service, build: str) -> None:
         stored = tx.revisions.copy(current.id)
         _builds.record(stored.spec.annotations, image, build)
         tx.revisions.update(stored)
-    if is_proved:
+    if is_recorded:
         proof = tx.records.copy(service.id)
         proof.working_digest = revisions.digest(service_history.read(tx, service)[-1].spec)
         tx.records.update(proof)

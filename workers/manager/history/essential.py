@@ -24,7 +24,7 @@ def _of_service(tx: ReadTx, service: api.Service) -> Iterator[api.ServiceSpec]:
     history = stack_history.read_service(tx, service)
     earlier = [item for item in history[:-1] if not item.failed]
     yield from (item.spec for item in earlier[-1:])
-    recorded = [item for item in history if records.is_proved(tx, item)]
+    recorded = [item for item in history if records.is_recorded(tx, item)]
     yield from (item.spec for item in recorded)
     # A scheduled job is recorded only after a run, which may be many deployments ago.
     proven = {item.number for item in recorded} | _deployed_successfully(tx, service)

@@ -118,7 +118,7 @@ def _known_number(
 ) -> int:
     """Return the newest revision for which there is evidence, or 0. Older managers record less."""
     known = {
-        *(item.number for item in history if records.is_proved(tx, item)),
+        *(item.number for item in history if records.is_recorded(tx, item)),
         job.migration.dependents.get(service.id, 0),
         _running_number(tx, service, history),
         *_succeeded_numbers(tx, service),

@@ -14,7 +14,13 @@ _FORMAT: Final = 1
 
 
 def is_proved(tx: ReadTx, revision: Revision) -> bool:
-    """Return whether this is the last revision that is recorded to have worked."""
+    """Return whether this is the last revision that the recorder has seen to work."""
+    record = tx.records.get(revision.service_id) or ServiceRecord()
+    return bool(record.working_at) and is_recorded(tx, revision)
+
+
+def is_recorded(tx: ReadTx, revision: Revision) -> bool:
+    """Like `is_proved`, but also true for a revision that has only had its migration."""
     record = tx.records.get(revision.service_id) or ServiceRecord()
     return record.working_revision == revision.number and record.working_digest == revisions.digest(
         revision.spec
@@ -45,7 +51,7 @@ def write(
             tx.records.delete(service_id)
         return
     record = tx.records.copy(service_id) if old else ServiceRecord(id=service_id, format=_FORMAT)
-    if working and working.number >= record.working_revision:
+    if working and working.number >= record.working_revision and not is_proved(tx, working):
         record.working_revision, record.working_digest = (
             working.number,
             revisions.digest(working.spec),

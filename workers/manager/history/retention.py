@@ -40,7 +40,7 @@ def select(tx: ReadTx, history: Sequence[Revision]) -> list[Revision]:
     # One task of each spec version is enough.
     running = {task.spec_version.index: task for task in current if tasks.is_running(task)}
     kept.update(releases.revision_of(task, history) for task in running.values())
-    kept.update(item.number for item in history if records.is_proved(tx, item))
+    kept.update(item.number for item in history if records.is_recorded(tx, item))
     return [revision for revision in history if revision.number in kept]
 
 

@@ -8,9 +8,11 @@ from collections.abc import Sequence
 from typing import Final
 
 from swarmd import api
-from swarmd.api import services, tasks
+from swarmd.api import defaults, services, tasks
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.releases import canaries, verdicts
 from swarmd.api.replicas import failures, releases
 from swarmd.api.replicas.state import State
@@ -20,6 +22,7 @@ from workers.manager.history import early_crashes, records, service_history
 from workers.manager.placement import unfinished_updates
 from workers.manager.states.facts import facts_of
 
+_UNSUCCESSFUL: Final = (Deployment.FAILED, Deployment.CANCELLED)
 _START_SECONDS: Final = 2.0  # A script's next update can arrive before any task could be ready.
 
 
@@ -36,15 +39,16 @@ def is_bad(
     is_change = is_on_trial and current.number > 1 and not current.note.restored
     if record and records.is_proved(tx, current):
         return is_change and early_crashes.began_at(tx, service, record.working_at, now)
-    if is_failing(tx, service, now):
-        return True
-    if services.is_job(service):
-        return is_change and _has_only_failed_runs(tx, service)
     own = tx.tasks.find(by.service(service.id))
     new = [task for task in own if not releases.is_outdated(task, service)]
-    if records.can_have(tx, service) and any(map(failures.last, new)):
-        return True  # Between two crashes, it may seem to run.
-    if successor is None:
+    if is_failing(tx, service, now):
+        return True
+    if runs.has_schedule(service):
+        has_completed = any(map(tasks.has_completed, new))
+        return is_change and bool(new) and runs.has_failed(service) and not has_completed
+    if _has_failed_trial(tx, service, current, new, now):
+        return True
+    if successor is None or services.is_job(service):
         return False
     is_abandoned = is_on_trial and _never_became_ready(new, now)
     return canaries.is_active(service) or (
@@ -74,10 +78,19 @@ def is_failing(tx: ReadTx, service: api.Service, now: float) -> bool:
     return summary.state in (State.FAILING, State.FAILED) and not summary.other_releases
 
 
-def _has_only_failed_runs(tx: ReadTx, job: api.Service) -> bool:
-    own = tx.tasks.find(by.service(job.id)) if runs.has_failed(job) else ()
-    states = {task.status.state for task in own if releases.has_release(task, job.spec)}
-    return bool(states) and api.TaskState.COMPLETE not in states
+def _has_failed_trial(
+    tx: ReadTx, service: api.Service, revision: Revision, new: Sequence[api.Task], now: float
+) -> bool:
+    """Return whether a task or the revision's deployment has failed, and no task has lasted."""
+    if dependencies.is_restored(service) or not records.can_have(tx, service):
+        return False
+    since = now - defaults.monitor(service.spec.update)
+    has_lasted = any(tasks.is_running(task) and tasks.since(task) <= since for task in new)
+    if has_lasted or any(map(tasks.has_completed, new)):
+        return False
+    author = tx.deployments.get(revision.note.origin.client) or Deployment()
+    has_failed = author.state in _UNSUCCESSFUL and not revision.note.restored
+    return has_failed or any(map(failures.last, new))
 
 
 def _never_became_ready(new: Sequence[api.Task], now: float) -> bool:

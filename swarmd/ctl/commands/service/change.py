@@ -52,6 +52,7 @@ from swarmd.ctl.rollout.advice import check_constraints, check_listen_addresses
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.service_changes import Change, of_update
 from swarmd.ctl.rollout.urls import show_urls
+from swarmd.ctl.stacks import local_images
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc import rollbacks
 
@@ -221,6 +222,17 @@ def _has_other_flags(flags: dict[str, Any]) -> bool:
     return any(source(name) is ParameterSource.COMMANDLINE for name in flags if name != "rollback")
 
 
+async def _resolve_image(spec: api.ServiceSpec, service: api.Service, *, pins: bool) -> None:
+    """Pin the tag to its digest in the registry, or else record its build on this host."""
+    if pins and not is_pinning_disabled():
+        await pin_images([(spec, service.spec)])
+    name = spec.annotations.name
+    found = await asyncio.to_thread(local_images.find_builds, {name: spec}, {name: service})
+    if name in found and found[name].is_rebuilt:
+        spec.task.force_update += 1
+    local_images.apply(spec, service.spec, found.get(name))
+
+
 async def _update_if_changed(
     control: Control, service: api.Service, flags: dict[str, Any], canary: int | None
 ) -> api.Service:
@@ -237,8 +249,8 @@ async def _update_if_changed(
     if stopping.is_stopped(service.spec):
         base = stopping.stopped(base)
     spec = await _apply_flags(control, base, flags)
-    if flags["image"] and not (flags["no_resolve_image"] or is_pinning_disabled()):
-        await pin_images([(spec, service.spec)])
+    if flags["image"]:
+        await _resolve_image(spec, service, pins=not flags["no_resolve_image"])
     await resolve_artifact_flags(control, spec, base)
     unmatched = ", ".join(await _unmatched_removals(control, base, flags))
     if spec != service.spec or canary:

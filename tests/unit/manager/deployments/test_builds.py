@@ -8,7 +8,7 @@ from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import _builds
 from swarmd.store import by
-from tests.unit.manager.deployments.stacks import member
+from tests.unit.manager.deployments.stacks import member, migration
 from tests.unit.manager.history.releases import spec
 
 ONE, TWO = (f"sha256:{digit * 64}" for digit in "12")
@@ -109,11 +109,12 @@ async def test_client_that_omits_the_record_does_not_lose_it(plane):
     assert [ONE, ""] == await builds(plane)
 
 
-async def test_record_does_not_apply_to_another_image(plane):
+@pytest.mark.parametrize("image", ["other", "app:latest"])
+async def test_update_that_names_an_image_drops_the_record(plane, image):
     await plane.run(web(ONE))
     other = web(ONE)
-    other.task.container.image = "other"
-    assert not _builds.of_spec(other)  # as an older manager stores it
+    other.task.container.image = image
+    assert bool(_builds.of_spec(other)) == (image != "other")  # as an older manager stores it
     await plane.apply(other)
     assert labels.IMAGE_ID not in plane.service().spec.annotations.labels
 
@@ -129,3 +130,17 @@ async def test_older_agent_gets_the_id_of_the_restored_build(plane):
     await plane.change(plane.node("a"), downgrade)
     await plane.run(action=Deployment.ROLLBACK)
     assert ONE == current(plane).spec.container.image
+
+
+async def test_job_avoids_the_build_that_a_rollback_of_its_stack_has_undone(plane):
+    job = migration(1)
+    job.task.container.image = "app"
+    job.annotations.labels.update(web(ONE).annotations.labels)
+    await plane.run(web(ONE), job)
+    await restart(plane)
+    await report(plane, TWO)
+    await plane.run(action=Deployment.ROLLBACK)
+    job = plane.service("migrate")
+    await plane.finish(await plane.begin_operation(Deployment.RESTART, service_ids=[job.id]))
+    task = max(plane.store.view().tasks.find(by.service(job.id)), key=tasks.created)
+    assert (True, [TWO]) == (task.build_choice.takes_tag, task.build_choice.undone)

@@ -6,7 +6,7 @@ has moved on, and containerd's image store deletes it at once, even while a cont
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final
 
@@ -87,7 +87,7 @@ class LocalBuilds:
         if not _builds.is_movable(spec.image):
             return None
         chosen = tagged = await self._inspect(spec.image)
-        is_undone = tagged.get("Id") in task.build_choice.undone
+        is_undone = await self._is_among(tagged, task.build_choice.undone)
         takes_tag = (task.build_choice.takes_tag or is_pulled) and not is_undone
         if recorded and (not takes_tag or docker_objects.is_same_build(recorded, tagged)):
             chosen = recorded
@@ -97,11 +97,11 @@ class LocalBuilds:
                 f" {docker_objects.short_id(_builds.of_task(task))}, and has only the one that the"
                 " rollback undoes: build the earlier code again, and deploy it"
             )
-        elif _is_replaced(task, tagged.get("Id", "")):
+        elif await self._is_among(tagged, _replaced(task)):
             raise RejectedError(
-                f"image: {spec.image}: a deployment has replaced this node's build: copy the new"
-                " one with `docker save` and `docker load`, or deploy from this node to return"
-                " to it"
+                f"image: {spec.image}: a deployment has replaced this node's build: to return to"
+                " it, deploy from this node; otherwise, copy the new one here with `docker save`"
+                " and `docker load`"
             )
         if chosen and (self._is_kept(chosen) or (not is_pulled and self._is_local(chosen))):
             return chosen
@@ -123,7 +123,7 @@ class LocalBuilds:
                 return api.TaskStatus.Build(
                     image_id=image["Id"],
                     lacks_recorded=bool(recorded) and not await self._inspect(recorded),
-                    skips_tag=choice.takes_tag and tagged.get("Id") in choice.undone,
+                    skips_tag=choice.takes_tag and await self._is_among(tagged, choice.undone),
                 )
         return None
 
@@ -181,6 +181,12 @@ class LocalBuilds:
                 with contextlib.suppress(ConflictError, GoneError):
                     await self._engine.call(lambda client: client.remove_image(name))
 
+    async def _is_among(self, image: Image, image_ids: Iterable[str]) -> bool:
+        for image_id in image_ids:
+            if docker_objects.is_same_build(image, await self._inspect(image_id)):
+                return True
+        return False
+
     async def _containers(self) -> list[dict[str, Any]]:
         filters = {"label": [f"{OWNER_LABEL}={self._owner}"]}
         return list(await self._engine.call(lambda c: c.containers(all=True, filters=filters)))
@@ -208,6 +214,6 @@ def _digests(image: Image) -> list[str]:
     return [name for name in image.get("RepoDigests") or () if not name.startswith("<none>")]
 
 
-def _is_replaced(task: api.Task, image_id: str) -> bool:
-    replaced = docker_objects.replaced_images(task.service_annotations)
-    return bool(_builds.of_task(task)) and docker_objects.short_id(image_id) in replaced
+def _replaced(task: api.Task) -> list[str]:
+    has_record = bool(_builds.of_task(task))
+    return docker_objects.replaced_images(task.service_annotations) if has_record else []
