@@ -124,7 +124,13 @@ def _last_failed(history: StackHistory, earlier: Sequence[Deployment]) -> Deploy
     if not earlier or earlier[-1].state not in _UNSUCCESSFUL:
         return None
     last = earlier[-1]
-    is_current = last.revision == history.revisions[-1].number
+    current = history.revisions[-1]
+    has_recovered = (
+        current.outcome == StackRevision.SUCCEEDED
+        and current.number != last.checkpoint.revision
+        and last.state != Deployment.ROLLED_BACK
+    )
+    is_current = last.revision == current.number and not has_recovered
     # The checkpoint may have turned out to be a failure since the deployment began.
     usable = (item.number for item in history.revisions if not stack_history.has_failed(item))
     return last if is_current and last.checkpoint.revision in usable else None

@@ -249,7 +249,8 @@ class Tracker:
         is_release = deployment.state == Deployment.RUNNING and not _has_steps(deployment)
         if not (is_release and member.change) or status.progress.task_ids == task_ids:
             return False
-        return has_crashed_since(tx, status.service, converged_at, now)
+        undoes_itself = member.change == Deployment.UPDATE and services.rolling_back(status.service)
+        return undoes_itself or has_crashed_since(tx, status.service, converged_at, now)
 
     def _confirm(
         self, tx: ReadTx, deployment: Deployment, member: Member, status: Status, now: float
