@@ -74,8 +74,9 @@ def unpushed_warnings(specs: Iterable[api.ServiceSpec]) -> list[str]:
 
 
 def apply(spec: api.ServiceSpec, stored: api.ServiceSpec, build: Build | None) -> None:
-    """Record a service's build. The manager adds a missing record itself, without a revision."""
-    if build and (spec.task != stored.task or _builds.of_spec(stored)):
+    """Record a service's build, unless the manager can add it from a task, without a revision."""
+    has_schedule = runs.has_schedule(api.Service(spec=spec))
+    if build and (spec.task != stored.task or _builds.of_spec(stored) or has_schedule):
         build.record(spec)
 
 

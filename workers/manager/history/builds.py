@@ -19,6 +19,7 @@ from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.history import recording, records, service_history, stack_history
 
 _LABELS: Final = (labels.IMAGE_ID, labels.IMAGE_TAG, labels.REPLACED_IMAGES)
+_MAX_TASKS: Final = 200  # bounds a transaction. The replacements of the others get the record.
 
 
 def carry_over(spec: api.ServiceSpec, old: api.ServiceSpec) -> None:
@@ -85,7 +86,7 @@ def record(tx: WriteTx, service_id: str, now: float) -> None:
     service, image = tx.services.copy(service_id), old.spec.task.container.image
     service.ClearField("adoption")
     build = _find_adopted(tx, old, _reports(tx, old))
-    for task in _current_tasks(tx, old):
+    for task in _current_tasks(tx, old)[:_MAX_TASKS]:
         changed = tx.tasks.copy(task.id)
         if build and task.status.build.image_id in ("", build):
             _builds.record(changed.service_annotations, image, build)
@@ -137,6 +138,10 @@ def _current_tasks(tx: ReadTx, service: api.Service) -> list[api.Task]:
 
 def _reports(tx: ReadTx, service: api.Service) -> list[api.Task]:
     if not _builds.is_movable(service.spec.task.container.image):
+        return []
+    own = tx.tasks.find(by.service(service.id))
+    others = {task.status.build.image_id for task in own} - {"", _builds.of_spec(service.spec)}
+    if not (others or _is_adopting(service)):  # This saves comparing each task with the spec.
         return []
     return [task for task in _current_tasks(tx, service) if task.status.build.image_id]
 

@@ -119,8 +119,8 @@ def drop_oldest(history: StackHistory) -> bool:
 def mark_failures(tx: ReadTx, history: StackHistory, current: Iterable[Revision] = ()) -> None:
     """Derive failures from the stored verdicts of services, and from their `current` bad revisions.
 
-    A revision fails if every service that it changed is bad. One without an outcome also fails if a
-    single service takes it down.
+    A revision fails if every service that it changed is bad. One without an outcome also fails with
+    any bad service that affects the whole stack.
     """
     pending = {revision.id: revision for revision in current}
     for revision in (item for item in history.revisions if not has_failed(item)):

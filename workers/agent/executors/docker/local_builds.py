@@ -52,6 +52,7 @@ class LocalBuilds:
         self._repository = repository(owner)
         self._clock = clock
         self._reserved: list[str] = []
+        self._may_have_builds = True
         self._lock = asyncio.Lock()
         self._loop: ReconcileLoop | None = None
 
@@ -141,13 +142,14 @@ class LocalBuilds:
 
     def wake(self) -> None:
         """Request a check, because a build may have become unused."""
-        if self._loop is not None:
+        if self._loop is not None and self._may_have_builds:
             self._loop.wake()
 
     async def update_tags(self, sort_builds: SortBuilds) -> None:
         """Keep the builds that revisions have recorded, and release the unused ones."""
         listed = await self._engine.call(lambda client: client.images())
         kept = {image["Id"] for image in listed if self._is_kept(image)}
+        self._may_have_builds = bool(kept or self._reserved)
         others = {image["Id"] for image in listed if self._is_local(image)} - kept
         unmarked = {item["ImageID"] for item in await self._containers() if not _is_marked(item)}
         others -= {image["Id"] for image in listed if _digests(image)} & unmarked  # pulled ones
@@ -167,7 +169,7 @@ class LocalBuilds:
         return None
 
     async def _keep(self, image_id: str) -> None:
-        tag = docker_objects.short_id(image_id)
+        tag, self._may_have_builds = docker_objects.short_id(image_id), True
         async with self._lock:
             if not self._is_kept(await self._inspect(image_id)):
                 await self._engine.call(lambda client: client.tag(image_id, self._repository, tag))
