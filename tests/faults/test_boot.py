@@ -8,7 +8,8 @@ import uuid
 import psutil
 import pytest
 
-from tests.support.cluster import wait
+from swarmd import api
+from tests.support.cluster import RealNode, wait
 from tests.support.networks import NetNode, lan
 
 pytestmark = pytest.mark.timeout(240)
@@ -79,3 +80,25 @@ def test_programs_return_after_a_boot_and_on_request(tmp_path):
         assert "app_web stays stopped" in ctl(*deploy, "--dry-run")
         assert "app_web stays stopped" in ctl(*deploy)
         assert log.read_text().split()[4:] == ["web", "web"]
+
+
+def test_task_that_waited_during_a_boot_starts_with_its_secret(tmp_path):
+    def ctl(line):
+        result = node.ctl(*line.split())
+        assert 0 == result.returncode, result.stderr
+        return result.stdout.strip()
+
+    with RealNode("--engine-addr=supervisor://") as node:
+        node.start()
+        (tmp_path / "key").write_text("hush")
+        ctl(f"secret create key {tmp_path}/key")
+        ctl("service create -d --name db host sleep 1d")
+        ctl("service stop db")
+        web = ctl("service create -d --name web --secret key --depends-on db host sleep 1d")
+        wait(lambda: [api.TaskState.READY] == [t.status.state for t in node.tasks(web)], "its task")
+        (task,) = node.tasks(web)
+        node.kill_all()
+        node.start()
+        ctl("service start -d db")
+        node.wait_running(web, 1)
+        assert [task.id] == [item.id for item in node.tasks(web)]

@@ -28,8 +28,8 @@ class Operation:
     """What is wrong with the target's new release. The command must then fail."""
     fails: bool = False
     """Whether the command must fail, although it has no defect."""
-    disturbs: str = ""
-    """What else it may restart."""
+    disturbs: Sequence[str] = ()
+    """The other services that it may restart."""
     is_open: bool = False
     """Whether the model leaves the target's release to the product."""
     restarts: bool = False
@@ -184,7 +184,7 @@ OPERATIONS: Final = {
         _ROLLBACK, effects.end_canary, ["shop", "worker"], repair=_ROLLBACK, weight=8
     ),
     "correct-canary": _drawn(f"{_UPDATE} --canary 1", effects.correct_canary, "worker", weight=12),
-    "deploy-same": _drawn(_DEPLOY, effects.same_deploy, disturbs="worker", weight=4),
+    "deploy-same": _drawn(_DEPLOY, effects.same_deploy, disturbs=("web", "worker"), weight=4),
     "update-same": _drawn(
         "swarmctl service update {service} --env-add RELEASE={current}",
         effects.same_update,

@@ -58,7 +58,7 @@ class Call:
         return self.operation.effect(world, self.args) if is_possible else None
 
     def touches(self, replica: Replica) -> bool:
-        names = (*self.operation.deploys, self.operation.disturbs)
+        names = (*self.operation.deploys, *self.operation.disturbs)
         return replica.name in names or replica.belongs_to(self.args.target)
 
 

@@ -16,6 +16,10 @@ class RejectedError(ExecutorError):
     """The task can never run on this node. `swarmctl task ls` shows the message."""
 
 
+class MissingPayloadError(RejectedError):
+    """The controller was created without one of the task's secrets or configs."""
+
+
 class TemporaryError(ExecutorError):
     """A transient failure. As in SwarmKit, the step is retried, but with backoff."""
 

@@ -13,7 +13,7 @@ from swarmd.api.runtime import secret_env
 from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
 from workers.agent.executors import Dependencies
-from workers.agent.executors.errors import RejectedError
+from workers.agent.executors.errors import MissingPayloadError, RejectedError
 
 _LANGUAGE: Final = "golang"
 
@@ -37,14 +37,14 @@ class Payloads:
     def secret(self, secret_id: str) -> bytes:
         """Return a secret's contents, or raise RejectedError."""
         if secret_id not in self._secrets:
-            raise RejectedError(f"secrets: {secret_id} is not assigned to this node")
+            raise MissingPayloadError(f"secrets: {secret_id} is not assigned to this node")
         spec = self._secrets[secret_id].spec
         return self._render(f"secrets: {spec.annotations.name}", spec)
 
     def config(self, config_id: str) -> bytes:
         """Return a config's contents, or raise RejectedError."""
         if config_id not in self._configs:
-            raise RejectedError(f"configs: {config_id} is not assigned to this node")
+            raise MissingPayloadError(f"configs: {config_id} is not assigned to this node")
         spec = self._configs[config_id].spec
         return self._render(f"configs: {spec.annotations.name}", spec)
 

@@ -306,7 +306,12 @@ class TaskManager:
         # Save first, so that after a crash the database shows that the task may have started.
         await self._statuses.wait_saved()
         async with self._starts.begin(self.task.service_id, Call.START):
-            await self._watch.start(await self._engine.get(Call.START))
+            try:
+                await self._watch.start(await self._engine.get(Call.START))
+            except errors.MissingPayloadError:  # A boot has deleted what an earlier agent prepared.
+                await self._engine.close()
+                await (await self._engine.get(Call.PREPARE)).prepare()
+                await self._watch.start(await self._engine.get(Call.START))
         details = await self._engine.details()
         if self.task.endpoint.ports and details.HasField("container"):
             started = self.snapshot()
