@@ -92,13 +92,14 @@ def test_task_that_waited_during_a_boot_starts_with_its_secret(tmp_path):
         node.start()
         (tmp_path / "key").write_text("hush")
         ctl(f"secret create key {tmp_path}/key")
-        ctl("service create -d --name db host sleep 1d")
-        ctl("service stop db")
-        web = ctl("service create -d --name web --secret key --depends-on db host sleep 1d")
+        (tmp_path / "job").write_text(f"until test -e {tmp_path}/go; do sleep 0.1; done")
+        ctl(f"service create -d --name job --mode replicated-job host sh {tmp_path}/job")
+        flags = "--name web --secret key --depends-on job=completed"
+        web = ctl(f"service create -d {flags} host sleep 1d")
         wait(lambda: [api.TaskState.READY] == [t.status.state for t in node.tasks(web)], "its task")
         (task,) = node.tasks(web)
         node.kill_all()
         node.start()
-        ctl("service start -d db")
+        (tmp_path / "go").touch()
         node.wait_running(web, 1)
         assert [task.id] == [item.id for item in node.tasks(web)]

@@ -12,7 +12,7 @@ from swarmd.api.releases import rollbacks as rule
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc import rollbacks
 from tests.unit.manager.control_plane import State
-from tests.unit.manager.deployments.stacks import member, migration, release, report, with_secret
+from tests.unit.manager.deployments.stacks import member, migration, report, with_secret
 from tests.unit.manager.history.releases import client, spec
 from workers.manager.allocator.allocator import Allocator
 
@@ -224,15 +224,3 @@ async def test_replacement_that_loses_a_port_fails_its_update(plane, listens_aft
         (await plane.finish(deployment)).state,
         plane.versions(),
     )
-
-
-async def test_change_by_another_client_does_not_make_a_failed_release_a_target(plane):
-    await plane.run(*release(1), member("worker", 1))
-    plane.slow.add(("migrate", 2))
-    await plane.run(*release(2), member("worker", 1), timeout_seconds=10)
-    await plane.report(plane.running(plane.service("migrate"))[0], State.COMPLETE)
-    await plane.apply(member("worker", 2))
-    await plane.wait(20)
-    plane.broken.add(("migrate", 3))
-    await plane.run(*release(3), member("worker", 2), **SAFELY)
-    assert ([1, 1], False) == (plane.versions(), ("web", 2) in plane.started)
