@@ -671,6 +671,30 @@ class Service(_message.Message):
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     @_typing.final
+    class Build(_message.Message):
+        """The only local build of a tag that the service is known to have run. It stands for the label
+        `swarmd.image-id`, so that a client finds its spec unchanged until the tag moves.
+        """
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        IMAGE_FIELD_NUMBER: _builtins.int
+        IMAGE_ID_FIELD_NUMBER: _builtins.int
+        image: _builtins.str
+        image_id: _builtins.str
+        def __init__(
+            self,
+            *,
+            image: _builtins.str = ...,
+            image_id: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["image", b"image", "image_id", b"image_id"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
     class Adoption(_message.Message):
         """A start or restart by hand whose tasks have yet to report which local build the tag names."""
 
@@ -711,6 +735,7 @@ class Service(_message.Message):
     DEPLOYED_SCALE_FIELD_NUMBER: _builtins.int
     MIGRATION_FIELD_NUMBER: _builtins.int
     ADOPTION_FIELD_NUMBER: _builtins.int
+    BUILD_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     pending_delete: _builtins.bool
     amended_version: _builtins.int
@@ -751,6 +776,8 @@ class Service(_message.Message):
 
     @_builtins.property
     def adoption(self) -> Global___Service.Adoption: ...
+    @_builtins.property
+    def build(self) -> Global___Service.Build: ...
     def __init__(
         self,
         *,
@@ -771,10 +798,11 @@ class Service(_message.Message):
         deployed_scale: Global___Service.Scale | None = ...,
         migration: Global___Service.Migration | None = ...,
         adoption: Global___Service.Adoption | None = ...,
+        build: Global___Service.Build | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "job_status", b"job_status", "meta", b"meta", "migration", b"migration", "origin", b"origin", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "build", b"build", "canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "job_status", b"job_status", "meta", b"meta", "migration", b"migration", "origin", b"origin", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "all_at_once_version", b"all_at_once_version", "amended_version", b"amended_version", "canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "id", b"id", "job_status", b"job_status", "meta", b"meta", "migration", b"migration", "origin", b"origin", "pending_delete", b"pending_delete", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "all_at_once_version", b"all_at_once_version", "amended_version", b"amended_version", "build", b"build", "canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "id", b"id", "job_status", b"job_status", "meta", b"meta", "migration", b"migration", "origin", b"origin", "pending_delete", b"pending_delete", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

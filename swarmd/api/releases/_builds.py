@@ -20,12 +20,18 @@ def recorded(service: api.Annotations, image: str) -> str:
         return ""
     # A manager before 0.8.0 keeps the label if an update names another image.
     tag = service.labels.get(labels.IMAGE_TAG) or service.labels.get(labels.STACK_IMAGE, "")
-    is_own = images.identifier(tag) == images.identifier(image)
-    return service.labels[labels.IMAGE_ID] if is_own else ""
+    return service.labels[labels.IMAGE_ID] if is_same_tag(tag, image) else ""
 
 
 def of_spec(spec: api.ServiceSpec) -> str:
     return recorded(spec.annotations, spec.task.container.image)
+
+
+def of_service(service: api.Service) -> str:
+    """Return the build in the service's spec, or else the one that its tasks have reported."""
+    image = service.spec.task.container.image
+    is_own = service.HasField("build") and is_same_tag(service.build.image, image)
+    return of_spec(service.spec) or (service.build.image_id if is_own else "")
 
 
 def of_task(task: api.Task) -> str:
@@ -43,8 +49,8 @@ def record(service: api.Annotations, image: str, image_id: str) -> None:
 def is_rebuilt(first: api.ServiceSpec, second: api.ServiceSpec) -> bool:
     """Return whether the specs have the same tag, but have recorded different builds of it."""
     builds = {of_spec(first), of_spec(second)} - {""}
-    return len(builds) > 1 and has_same_image(first, second)
+    return len(builds) > 1 and is_same_tag(first.task.container.image, second.task.container.image)
 
 
-def has_same_image(first: api.ServiceSpec, second: api.ServiceSpec) -> bool:
-    return len({images.identifier(spec.task.container.image) for spec in (first, second)}) == 1
+def is_same_tag(first: str, second: str) -> bool:
+    return images.identifier(first) == images.identifier(second)

@@ -134,7 +134,7 @@ def _compare(client: Any, service: api.Service, tag: str, image: Mapping[str, An
     )
     if images.identifier(tag) not in map(images.identifier, tags):
         return Build(image["Id"])
-    recorded = service.spec.annotations.labels.get(labels.IMAGE_ID, "")
+    recorded = service.spec.annotations.labels.get(labels.IMAGE_ID) or _builds.of_service(service)
     kept = _inspect(client, recorded) if recorded else {}
     image_id = recorded if is_same_build(kept, image) else image["Id"]
     if runs.has_schedule(service) or stopping.is_stopped(service.spec):

@@ -118,6 +118,7 @@ async def _sort_builds(tx: ReadTx, image_ids: Sequence[str]) -> tuple[list[str],
     known = {
         spec.annotations.labels.get(labels.IMAGE_ID) async for spec in iter_cooperatively(specs)
     }
+    known.update(service.build.image_id for service in tx.services.find() if image_ids)
     others = {images.identifier(key): key for key in image_ids if key not in known}
     unused = [others[name] for name in await _unused_images(tx, list(others))]
     return [key for key in image_ids if key in known], unused

@@ -43,12 +43,12 @@ async def restart(plane):
 
 
 @pytest.mark.parametrize("first", [web(), spec("web", image="app")], ids=["stack", "service"])
-async def test_first_report_completes_the_revision(plane, first):
+async def test_first_build_is_recorded_without_a_change_of_the_spec(plane, first):
     await plane.apply(first)
     await plane.wait(20)
-    task = current(plane)
+    task, before = current(plane), plane.service().spec
     await report(plane, ONE)
-    assert ([ONE], task.id) == (await builds(plane), current(plane).id)
+    assert (before, task.id) == (plane.service().spec, current(plane).id)
     await plane.crash(plane.service())
     await plane.wait(20)
     assert (ONE, False) == (_builds.of_task(current(plane)), current(plane).build_choice.takes_tag)
@@ -144,3 +144,23 @@ async def test_job_avoids_the_build_that_a_rollback_of_its_stack_has_undone(plan
     await plane.finish(await plane.begin_operation(Deployment.RESTART, service_ids=[job.id]))
     task = max(plane.store.view().tasks.find(by.service(job.id)), key=tasks.created)
     assert (True, [TWO]) == (task.build_choice.takes_tag, task.build_choice.undone)
+
+
+@pytest.mark.parametrize("change", ["restart", "deployment", "update"])
+async def test_second_build_labels_every_revision(plane, change):
+    for version in (1, 2):
+        await plane.apply(web(version=version))
+        await plane.advance(1)
+        await report(plane, ONE)
+    if change == "restart":
+        await restart(plane)
+    else:
+        new = web(TWO, 2) if change == "deployment" else web(version=3)
+        new.task.force_update = 1
+        await plane.apply(new)
+        await plane.advance(1)
+    await report(plane, TWO)
+    assert [ONE, ONE, TWO] == await builds(plane)
+    await plane.roll_back()
+    await plane.wait(20)
+    assert (ONE, [2]) == (_builds.of_task(current(plane)), plane.versions())

@@ -25,7 +25,7 @@ OWNER_LABEL: Final = engine_bridges.OWNER_LABEL
 TASK_LABEL: Final = "com.docker.swarm.task"
 TASK_ID_LABEL: Final = "com.docker.swarm.task.id"
 BUILD_LABEL: Final = "swarmd.build"
-"""Marks a container of a local build."""
+"""Marks a container whose task has recorded a local build."""
 _IMAGE_ID: Final = re.compile(r"(sha256:)?[0-9a-f]{64}")
 _DRIVERS: Final = {"host": "host", "null": "none", "bridge": "bridge"}
 _NANO: Final = 1_000_000_000

@@ -76,7 +76,8 @@ class LocalBuilds:
                 self._reserved.append(build["Id"])
                 stack.callback(self._reserved.remove, build["Id"])
                 await self._keep(build["Id"])
-                spec.labels[BUILD_LABEL] = build["Id"]
+                if _builds.of_task(task):
+                    spec.labels[BUILD_LABEL] = build["Id"]
                 if build["Id"] != (await self._inspect(spec.image)).get("Id"):
                     spec.image = build["Id"]
             yield
@@ -116,7 +117,9 @@ class LocalBuilds:
         with contextlib.suppress(ExecutorError):
             inspected = await self._engine.inspect(container)
             image = await self._inspect(inspected["Image"])
-            is_build = _is_marked(inspected["Config"]) or not _digests(image)
+            is_build = (
+                self._is_kept(image) or _is_marked(inspected["Config"]) or not _digests(image)
+            )
             if image and is_build and self._is_local(image):
                 await self._keep(image["Id"])
                 recorded, choice = _builds.of_task(task), task.build_choice
