@@ -161,6 +161,7 @@ def _agrees(status: Command, world: World, server: Server) -> bool:
     has_failed_run = rows.get("nightly", ("",))[0] == "failed"
     return (
         status.status == (4 if loops or has_failed_run else 0)
+        and "partial view" not in status.output  # That status is also 4.
         and rows.keys() == world.services.keys()
         and all(name in loops or state in _states(world, name) for name, (state, _) in rows.items())
     )
