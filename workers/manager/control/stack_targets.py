@@ -1,7 +1,6 @@
 """Choose the revision that a stack returns to, if the rollback names none."""
 
 from collections.abc import Iterable
-from typing import Final
 
 from swarmd import api
 from swarmd.api.lifecycle import manual_changes
@@ -11,8 +10,6 @@ from swarmd.errors import FailedPreconditionError
 from swarmd.store import ReadTx
 from workers.manager.control import restore
 from workers.manager.history import secret_rotation, stack_history
-
-_SERVICE_ROLLBACKS: Final = (RevisionNote.ROLLBACK, RevisionNote.AUTOMATIC_ROLLBACK)
 
 
 def choose(tx: ReadTx, history: StackHistory) -> int:
@@ -29,7 +26,7 @@ def choose(tx: ReadTx, history: StackHistory) -> int:
                 f" that worked: see `swarmctl stack history {name}`, and choose one with --to"
             )
         raise FailedPreconditionError(problem)
-    is_undone = known[-1].note.cause in _SERVICE_ROLLBACKS
+    is_undone = known[-1].note.cause in stack_history.SERVICE_ROLLBACKS
     ends_canary = known[-1].note.cause == RevisionNote.CANARY or (
         known[-1].note.restored and known[-2].note.cause == RevisionNote.CANARY
     )

@@ -24,7 +24,7 @@ MAX_GAP_SECONDS: Final = 60.0
 _MAX_BATCH_GAP_SECONDS: Final = 3_600.0  # an update waits for each group to stop
 _ID_LENGTH: Final = 25
 _DEPLOYMENTS: Final = frozenset({RevisionNote.CREATE, RevisionNote.UPDATE})
-_SERVICE_ROLLBACKS: Final = frozenset({RevisionNote.ROLLBACK, RevisionNote.AUTOMATIC_ROLLBACK})
+SERVICE_ROLLBACKS: Final = frozenset({RevisionNote.ROLLBACK, RevisionNote.AUTOMATIC_ROLLBACK})
 
 
 def stack_of(spec: api.ServiceSpec) -> str:
@@ -221,7 +221,7 @@ def before_last_deployment(history: Sequence[StackRevision]) -> StackRevision | 
     deployment = None
     for index, revision in reversed(list(enumerate(history))):
         note = revision.note
-        if note.cause in _SERVICE_ROLLBACKS:
+        if note.cause in SERVICE_ROLLBACKS:
             continue
         if deployment is not None and not (deployment.deploys_stack and note.origin == deployment):
             break

@@ -1,7 +1,7 @@
 """Choose the local build of a task, and keep it for as long as a revision needs it.
 
 A kept build has a tag of this node. Without one, `docker system prune` deletes an image whose tag
-has moved on, and containerd's image store deletes it at once, even while a container runs it.
+has been reused, and containerd's image store deletes it at once, even while a container runs it.
 """
 
 import asyncio
