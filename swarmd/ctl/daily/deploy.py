@@ -1,7 +1,6 @@
 """The `deploy` command."""
 
 import contextlib
-import re
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
@@ -21,13 +20,15 @@ from swarmd.ctl.commands.stack import files
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.compose import other_formats, variables
 from swarmd.ctl.compose.errors import ComposeError
-from swarmd.ctl.daily import optional_files
+from swarmd.ctl.daily import optional_files, stack_names
+from swarmd.ctl.output.render import warn_wrapped
+from swarmd.ctl.release_links import describe_stale_shell
 from swarmd.ctl.rollout.options import Options, deployment_options
 from swarmd.ctl.settings import current_settings
 from swarmd.ctl.stacks import attempts
 from swarmd.ctl.stacks.sources import STDIN, Sources, absolute
 from swarmd.ctl.supervisord import detection
-from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmError
+from swarmd.errors import InvalidArgumentError, SwarmError
 from swarmd.rpc.lists import if_supported
 
 _FILE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
@@ -77,6 +78,8 @@ async def deploy(
         raise click.UsageError("A file from standard input needs --name.")
     if name and not flags["dry_run"]:
         attempts.remember(control.settings, name)
+    if warning := describe_stale_shell():
+        warn_wrapped(warning)
     sources = Sources(tuple(map(find_file, paths or (".",))), env_paths, as_compose=True)
     options = replace(options, is_daily=True)
     if path := detection.find_file(control.settings, sources.paths):
@@ -150,6 +153,8 @@ class _Project:
         optional_files.warn_about_settings(
             sources, name, has_files=not self.finds_override, has_name=bool(self.name)
         )
+        if name not in stacks and STDIN not in sources.paths:
+            stack_names.warn_about_copies(name, sources.project, await self._directories(stacks))
         for path in chooser.recalled:
             self.options.remark(f"Using {path}")
         return name, sources, None if chooser.choices == stored else chooser.choices
@@ -166,21 +171,19 @@ class _Project:
         with contextlib.suppress(ComposeError):  # `.env` may have a required variable
             if declared := _declared_name(sources):
                 return declared
-        directory = sources.real_directory
-        name = re.sub(r"[^a-z0-9_-]", "", Path(directory).name.lower()).strip("_-")
-        if not name:
-            raise InvalidArgumentError(
-                f"{directory} is no name for a stack: choose one with --name"
-            )
-        if name in stacks and (other := (await self._history(name)).directory) != directory:
-            raise FailedPreconditionError(
-                f"stack {name} was deployed from {other or 'an unknown directory'}, so nothing was"
-                f" changed: add `--name {name}` to update it from here, or choose another name"
-            )
+        name = stack_names.of_directory(sources.project)
+        if name in stacks and await self._is_from(name, sources):
+            return name  # the usual case, which needs no other stack's history
+        directories = await self._directories(stacks)
+        if (name := stack_names.choose(sources.project, directories)) in stacks:
+            stack_names.warn_about_copies(name, sources.project, directories)
         return name
 
+    async def _directories(self, stacks: set[str]) -> dict[str, str]:
+        return {stack: (await self._history(stack)).directory for stack in stacks}
+
     async def _is_from(self, stack: str, sources: Sources) -> bool:
-        return (await self._history(stack)).directory == sources.real_directory
+        return stack_names.is_same((await self._history(stack)).directory, sources.directory)
 
     async def _history(self, stack: str) -> ListStackRevisionsResponse:
         request = ListStackRevisionsRequest(name=stack)

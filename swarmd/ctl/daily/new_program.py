@@ -8,11 +8,12 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, NotRequired, TypedDict
 
+from swarmd.ctl import release_links
 from swarmd.ctl.daily import shell_path
 from swarmd.ctl.json_client import Manager
 from swarmd.ctl.json_messages import Fields, GetStartedProgramResponse
 from swarmd.ctl.output import words
-from swarmd.ctl.output.render import echo_lines, echo_wrapped, wrap_text
+from swarmd.ctl.output.render import echo_lines, echo_wrapped, warn_wrapped, wrap_text
 from swarmd.errors import AlreadyExistsError, InvalidArgumentError, UnimplementedError
 from swarmd.rpc.local_socket import invoking_user
 from swarmd.text import is_unicode
@@ -54,7 +55,7 @@ class Spec(TypedDict):
 class NewProgram:
     """A command as it would run in the user's shell. Raises InvalidArgumentError if it cannot."""
 
-    def __init__(self, name: str, command: Sequence[str]) -> None:
+    def __init__(self, name: str, command: Sequence[str], workdir: str = "") -> None:
         self.name = name
         self.current = GetStartedProgramResponse()
         """The program that an earlier command has created, if any."""
@@ -62,7 +63,7 @@ class NewProgram:
         self._old_path: str | None = None
         self._keeps_path = False
         self._user = invoking_user()
-        self._directory = _working_directory()
+        self._directory = _choose_directory(workdir)
         for text in (name, self._directory, *command):
             if not is_unicode(text):
                 raise InvalidArgumentError(f"{text!a} is not UTF-8 text")
@@ -77,12 +78,14 @@ class NewProgram:
         if not self.current:
             return self._default_spec(node_id)
         user, _, directory = self.current.started_by.partition(":")
-        if user != self._user or os.path.realpath(directory) != os.path.realpath(self._directory):
+        spec: Spec = json.loads(self.current.spec_json)
+        places = filter(None, (directory, spec["task"]["container"].get("dir")))
+        is_here = os.path.realpath(self._directory) in map(os.path.realpath, places)
+        if user != self._user or not is_here:
             raise AlreadyExistsError(
                 f"{self.name} already exists, and was started by {user} in {directory}: repeat"
                 f" this there, choose another name, or remove it with `swarmd rm {self.name}`"
             )
-        spec: Spec = json.loads(self.current.spec_json)
         self._old_path = read_variables(spec).get("PATH")
         return spec
 
@@ -203,6 +206,16 @@ class NewProgram:
             note = f"{self.name} keeps its PATH. To use the one of this shell, add --env PATH"
             echo_wrapped(note, "Note: ", err=True)
 
+    def warn_about_link(self, spec: Spec) -> None:
+        """Warn if the program stays in this release, although a link points to it."""
+        real = release_links.resolve(Path(self._directory))
+        if spec["task"]["container"].get("dir") == str(real):
+            for link in release_links.find_links(real)[:1]:
+                warn_wrapped(
+                    f"{self.name} stays in {real}, even if {link} is switched to another release."
+                    f" To follow that link, repeat this with --workdir {shlex.quote(str(link))}"
+                )
+
 
 def _stored_command(spec: Spec) -> list[str]:
     container = spec["task"]["container"]
@@ -230,14 +243,13 @@ def literal(text: str) -> str:
     return text.replace("{{", words.LITERAL_BRACES)
 
 
-def _working_directory() -> str:
-    """Return the directory as the shell names it, so that a link such as `current` is kept."""
-    try:
-        physical, logical = Path.cwd(), Path(os.environ.get("PWD", ""))
-    except OSError as error:
-        raise InvalidArgumentError(f"cannot use the current directory: {error.strerror}") from error
-    is_same = logical.is_absolute() and os.path.realpath(logical) == str(physical)
-    return str(logical if is_same else physical)
+def _choose_directory(workdir: str) -> str:
+    """Return the current directory, by the name that --workdir or the shell has for it."""
+    if warning := release_links.describe_stale_shell():
+        warn_wrapped(warning)
+    directory = release_links.working_directory()
+    is_same = workdir.startswith("/") and os.path.realpath(workdir) == os.path.realpath(directory)
+    return workdir if is_same else str(directory)
 
 
 def _describe_missing(name: str) -> str:

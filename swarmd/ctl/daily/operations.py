@@ -151,7 +151,7 @@ def _start_program(
     """Create or change the program of `start NAME -- COMMAND`."""
     from swarmd.ctl.daily.new_program import NewProgram  # noqa: PLC0415 - slow to import
 
-    program, flags = NewProgram(name, line), None
+    program, flags = NewProgram(name, line, given.get("dir", "")), None
     if given:
         from swarmd.ctl.daily.start_flags import StartFlags  # noqa: PLC0415
 
@@ -170,6 +170,8 @@ def _start_program(
         response = operation.begin(program.request(spec), timeout)
         if not operation.is_quiet:
             program.show(spec, response.differences, node.hostname or "this server")
+        if "dir" not in given:
+            program.warn_about_link(spec)
         if not program.current and settings.first_start is None:
             _warn_about_boot(settings)
         if given.get("detach"):

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from swarmd.ctl import release_links
 from swarmd.ctl.compose import other_formats, yaml_reader
 from swarmd.ctl.compose.project import LoadContext, read_file
 from swarmd.ctl.compose.text import MAX_FILE_BYTES
@@ -31,9 +32,12 @@ class Sources:
         return absolute(self.paths[0]).parent
 
     @property
-    def real_directory(self) -> str:
-        """The directory that identifies a project."""
-        return os.fsencode(os.path.realpath(self.directory)).decode(errors="backslashreplace")
+    def project(self) -> Path:
+        """The directory as the user names it. Through a link, that identifies all its releases."""
+        named = Path(self.paths[0]).parent
+        if not named.is_absolute():
+            named = release_links.working_directory() / named
+        return release_links.resolve(named) if ".." in named.parts else named
 
     def variables(self) -> file_variables.FileVariables:
         """Return the variables of the `.env` files, or raise SwarmError."""
@@ -59,6 +63,11 @@ def absolute(path: str) -> Path:
         return Path(path).absolute()
     except OSError as error:
         raise SwarmError(f"cannot use the current directory: {error.strerror}") from error
+
+
+def as_text(path: Path) -> str:
+    """Return a path in a form that the API accepts."""
+    return os.fsencode(path).decode(errors="backslashreplace")
 
 
 def _parse(path: str) -> yaml_reader.Document:

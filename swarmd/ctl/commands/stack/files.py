@@ -28,11 +28,19 @@ from swarmd.ctl.compose.stack import Stack, build_stack
 from swarmd.ctl.compose.yaml_writer import with_absolute_paths, write
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.options import Options, deployment_options
-from swarmd.ctl.stacks import attempts, file_variables, limited, new_programs, obsolete, rollout
+from swarmd.ctl.stacks import (
+    attempts,
+    file_variables,
+    limited,
+    linked_paths,
+    new_programs,
+    obsolete,
+    rollout,
+)
 from swarmd.ctl.stacks.deploy import (
     DeploySettings,
 )
-from swarmd.ctl.stacks.sources import Sources
+from swarmd.ctl.stacks.sources import Sources, as_text
 from swarmd.ctl.supervisord import detection
 from swarmd.ctl.values import Strings, flatten
 from swarmd.errors import InvalidArgumentError, SwarmError
@@ -182,6 +190,8 @@ async def deploy(
         specs = {key.removeprefix(f"{name}_"): service.spec for key, service in current.items()}
         context = replace(context, deployed=specs)
     desired = await asyncio.to_thread(_read_stack, name, sources, context)
+    if not control.settings.hosts:
+        linked_paths.label_services(desired, sources.project)
     _warn(*desired.notices, *excluded_node_warnings(desired, members, networks))
     if not prune:
         obsolete.check(desired, current, refuses_renames=options.is_daily)
@@ -191,7 +201,7 @@ async def deploy(
     settings = DeploySettings(prune, credentials, resolve_image, empty_data=empty_data)
     settings = await limited.check(control, desired, settings)
     _warn(*await file_variables.change_warnings(control, desired, variables))
-    request.directory = sources.real_directory
+    request.directory = as_text(sources.project)
     if dry_run:
         return await rollout.preview(control, desired, settings, members)
     return await rollout.run(control, desired, settings, request, options=options, members=members)

@@ -15,6 +15,7 @@ from swarmd.api.releases.artifact_sources import normalize_inner_directory
 from swarmd.api.replicas import overlap
 from swarmd.api.runtime import confinement, images, replica_data, security_options
 from swarmd.api.settings.options import OPTIONS, PREFIX, InvalidOptionError, of_service, set_option
+from swarmd.ctl import release_links
 from swarmd.ctl.commands.service.flags.list_flags import (
     edit_map,
     labels_from_flags,
@@ -211,7 +212,8 @@ def _resolve_host_directory(text: str, spec: api.ServiceSpec) -> str:
         return text
     if of_service(spec).artifact is not None:
         return normalize_inner_directory(text)
-    path = os.path.normpath(Path.cwd() / text)
+    base = Path.cwd() if ".." in Path(text).parts else release_links.working_directory()
+    path = os.path.normpath(base / text)
     click.echo(f'--dir: "{text}" resolves to {path}', err=True)
     return path
 

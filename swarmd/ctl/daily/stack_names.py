@@ -1,0 +1,83 @@
+"""Name a stack after its project's directory, which a link can switch to another release.
+
+Each function takes the directory of every stack's last deployment, which is "" if it is unknown.
+"""
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+from swarmd.ctl import release_links
+from swarmd.ctl.output import words
+from swarmd.ctl.output.render import warn_wrapped
+from swarmd.ctl.release_links import are_releases, has_link, resolve
+from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+
+
+def of_directory(directory: Path) -> str:
+    """Return the default name. Many projects have a `current` link, so its parent names them."""
+    if directory.name == release_links.CURRENT and directory.is_symlink():
+        directory = directory.parent
+    return re.sub(r"[^a-z0-9_-]", "", directory.name.lower()).strip("_-")
+
+
+def is_same(text: str, directory: Path) -> bool:
+    return bool(text) and resolve(Path(text)) == resolve(directory)
+
+
+def choose(directory: Path, stacks: Mapping[str, str]) -> str:
+    """Return the directory's stack, or a name for a new one. Raise SwarmError if that is unsafe."""
+    name, copies = of_directory(directory), _find_copies(directory, stacks)
+    if name in copies:
+        return name
+    here = [stack for stack in copies if is_same(stacks[stack], directory)]
+    for stack in here:
+        if _has_default_name(stack, Path(stacks[stack])):
+            return stack
+    if not name:
+        raise InvalidArgumentError(f"{directory} is no name for a stack: choose one with --name")
+    if name in stacks:
+        raise FailedPreconditionError(
+            f"stack {name} was deployed from {stacks[name] or 'an unknown directory'}, so nothing"
+            f" was changed: add `--name {name}` to update it from here, or choose another name"
+        )
+    if copies and (has_link(directory) or copies != here):
+        raise FailedPreconditionError(
+            f"stack {copies[-1]} already runs this project, from {stacks[copies[-1]]}, so nothing"
+            f" was changed: add `--name {copies[-1]}` to update it, or `--name {name}` to run a"
+            " second copy"
+        )
+    for link in () if has_link(directory) else release_links.find_links(directory)[:1]:
+        if of_directory(link) != name:
+            warn_wrapped(
+                f"{link} points to this directory, but the stack is named {name}. For all releases"
+                f" to update one stack, deploy each with the same --name"
+            )
+    return name
+
+
+def warn_about_copies(name: str, directory: Path, stacks: Mapping[str, str]) -> None:
+    """Name the project's other stacks. For an existing stack, omit those named on purpose."""
+    for stack in _find_copies(directory, stacks):
+        if stack != name and (name not in stacks or _has_default_name(stack, Path(stacks[stack]))):
+            warn_wrapped(
+                f"stack {stack} also runs this project, from {stacks[stack]}. If {name} replaces"
+                f" it, run `{words.command(f'rm {stack}')}`"
+            )
+
+
+def _find_copies(directory: Path, stacks: Mapping[str, str]) -> list[str]:
+    """Return the stacks from this directory and from the project's other releases."""
+    return [
+        stack
+        for stack, text in sorted(stacks.items())
+        if is_same(text, directory) or (text and are_releases(Path(text), directory))
+    ]
+
+
+def _has_default_name(stack: str, directory: Path) -> bool:
+    """Include the stacks that 0.7.0 named after the release behind a link."""
+    if stack == of_directory(directory):
+        return True
+    release = of_directory(resolve(directory))
+    return has_link(directory) and release_links.differ_only_in_version(stack, release)

@@ -1,0 +1,31 @@
+"""Replace the services that reach a release through a link, whose path stays the same."""
+
+import re
+from pathlib import Path
+
+from swarmd import api
+from swarmd.api import labels
+from swarmd.api.runtime import images
+from swarmd.ctl import release_links
+from swarmd.ctl.compose.stack import Stack
+from swarmd.ctl.stacks.sources import as_text
+
+
+def label_services(stack: Stack, directory: Path) -> None:
+    """Add the target of the project's link to each service that names that link."""
+    real = release_links.resolve(directory)
+    links = [
+        *release_links.find_links(real),
+        *([directory] if directory.is_symlink() else []),
+        *(path for path in directory.parents if path.name == release_links.CURRENT),
+    ]
+    for spec in stack.services.values():
+        if any(link.is_symlink() and _names(spec.task.container, link) for link in links):
+            spec.task.container.labels[labels.RELEASE_DIRECTORY] = as_text(real)
+
+
+def _names(container: api.ContainerSpec, link: Path) -> bool:
+    texts = [mount.source for mount in container.mounts]
+    if images.is_host(container.image):
+        texts += (container.dir, *container.command, *container.args)
+    return any(re.search(rf"{re.escape(str(link))}(?![\w.-])", text) for text in texts)

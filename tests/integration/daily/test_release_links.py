@@ -1,0 +1,105 @@
+"""A project whose `current` link moves from one release to the next."""
+
+import psutil
+import pytest
+
+from tests.support.cluster import RealNode
+from tests.support.shell import Shell
+
+COMPOSE = """
+services:
+  web:
+    image: host
+    network_mode: host
+    command: sleep 1d
+    working_dir: {}
+    deploy: {{update_config: {{monitor: 100ms}}}}
+"""
+
+
+@pytest.fixture(scope="module")
+def node():
+    with RealNode("--engine-addr=supervisor://") as node:
+        node.start()
+        yield node
+
+
+class Project:
+    def __init__(self, node, root):
+        self.node, self.root, self.link = node, root, root / "current"
+
+    def release(self, number, working_dir="."):
+        (directory := self.root / "releases" / str(number)).mkdir(parents=True, exist_ok=True)
+        (directory / "compose.yml").write_text(COMPOSE.format(working_dir))
+        self.link.unlink(missing_ok=True)
+        self.link.symlink_to(directory)
+        return directory
+
+    def run(self, line, status=0, *, directory=None, pwd=None):
+        directory = directory or self.link
+        output = Shell(self.node, directory).run(line, status, PWD=str(pwd or directory))
+        return " ".join(output.split())
+
+    def running(self):
+        return sorted(psutil.Process(pid).cwd() for pid in self.node.settled().values())
+
+
+@pytest.fixture
+def shop(node, tmp_path):
+    yield Project(node, tmp_path / "shop")
+    if names := node.ctl("service", "ls", "-q").stdout.split():
+        node.ctl("service", "rm", *names)
+
+
+@pytest.mark.parametrize("form", ["in the link", "path through the link", "link in the file"])
+def test_each_release_replaces_the_last(shop, form):
+    for number in (1, 2, 1):
+        directory = shop.release(number, shop.link if form == "link in the file" else ".")
+        if form == "path through the link":
+            output = shop.run("deploy current/compose.yml", directory=shop.root)
+        else:
+            output = shop.run("deploy")
+        assert "Warning" not in output
+        assert shop.running() == [str(directory)]
+    assert "shop_web" in shop.run("status")
+    assert "Nothing changed" in shop.run(f"deploy {shop.link}" if "path" in form else "deploy")
+
+
+def test_stack_that_is_named_after_a_release_keeps_its_name(shop):
+    first = shop.release(1)
+    assert "current points to this directory" in shop.run("deploy", directory=first)
+    assert "Nothing changed" in shop.run("deploy")
+    second = shop.release(2)
+    shop.run("deploy")
+    assert shop.running() == [str(second)]
+    assert "1_web" in shop.run("status")
+
+
+def test_another_release_does_not_run_beside_such_a_stack(shop):
+    shop.run("deploy", directory=shop.release(1))
+    second = shop.release(2)
+    for directory in (second, shop.link):
+        assert "add `--name 1` to update it" in shop.run("deploy", 1, directory=directory)
+    assert "stack 1 also runs this project" in shop.run("deploy --dry-run --name other")
+    shop.run("deploy --name 1")
+    third = shop.release(3)
+    shop.run("deploy")
+    assert shop.running() == [str(third)]
+
+
+def test_shell_in_an_earlier_release_is_reported(shop):
+    first = shop.release(1)
+    shop.run("deploy")
+    shop.release(2)
+    assert f"run `cd {shop.link}`" in shop.run("deploy", 1, directory=first, pwd=shop.link)
+
+
+def test_started_program_follows_the_link_after_the_advice(shop):
+    first = shop.release(1)
+    assert f"--workdir {shop.link}" in shop.run("start app -- sleep 1d", directory=first)
+    line = f"start app --workdir {shop.link} -- sleep 1d"
+    assert "Warning" not in shop.run(line, directory=first)
+    second = shop.release(2)
+    shop.run("restart app")
+    assert shop.running() == [str(second)]
+    assert "Warning" not in shop.run("start app -- sleep 2d", directory=second)
