@@ -74,6 +74,16 @@ def find_links(directory: Path) -> list[Path]:
     return sorted(link for link in links if resolve(link) == directory)
 
 
+def find_unnamed_link(directory: Path) -> Path | None:
+    """Return the link that the user may have meant by a real directory.
+
+    That is a `current` link, or any nearby one if sudo has hidden the shell's directory.
+    """
+    is_known = any(resolve(Path(text)) == directory for text in _read_sudo_directories())
+    is_hidden = bool(os.environ.get("SUDO_USER")) and not is_known
+    return next((link for link in find_links(directory) if is_hidden or link.name == CURRENT), None)
+
+
 def are_releases(first: Path, second: Path) -> bool:
     """Return whether two directories appear to be different releases of one project.
 

@@ -47,12 +47,11 @@ def choose(directory: Path, stacks: Mapping[str, str]) -> str:
             f" was changed: add `--name {copies[-1]}` to update it, or `--name {name}` to run a"
             " second copy"
         )
-    for link in () if has_link(directory) else release_links.find_links(directory)[:1]:
-        if of_directory(link) != name:
-            warn_wrapped(
-                f"{link} points to this directory, but the stack is named {name}. For all releases"
-                f" to update one stack, deploy each with the same --name"
-            )
+    if (link := release_links.find_unnamed_link(directory)) and of_directory(link) != name:
+        warn_wrapped(
+            f"{link} points to this directory, but the stack is named {name}. For all releases"
+            f" to update one stack, deploy each with the same --name"
+        )
     return name
 
 
