@@ -47,8 +47,10 @@ class Holder:
             self._start()
             # A downgrade removes the gate, and the programs keep running.
             while self._gate.exists and self._gate.phase not in (Phase.STOPPED, Phase.NEW):
-                if self._receive(_IDLE_SECONDS) == signal.SIGHUP:
+                if (number := self._receive(_IDLE_SECONDS)) == signal.SIGHUP:
                     self._gate.advance(Phase.RUNNING, Phase.CHECKING)
+                elif number == signal.SIGUSR2:
+                    self._gate.request_reopen()
                 self._report()
         except _StopRequestedError:
             notify(STOPPING="1")

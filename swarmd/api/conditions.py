@@ -79,6 +79,8 @@ class TaskCondition(_Condition):
     """The node holds the task of a supervisord.conf, after a stop of its whole stack."""
     AWAITS_UNIT = "err", "its stack has not started in this boot: see `systemctl status {}`"
     STACK_REFUSED = "err", "its stack cannot start: {}"
+    UNIT_LOST = "err", "its stack cannot start: {} has lost {}"
+    """The form of STACK_REFUSED for a unit that may be running the programs in supervisord."""
     DATA_LOCKED = "err", "waiting for task {} to stop: it has locked the data directory"
     HUNG_PATH = "err", "no response from {}: check its file system or server"
     """The task waits for a path, user or host that its spec names."""

@@ -101,6 +101,7 @@ def _show_all(
     answer = _ask(report, state_dir, node, has_facts=has_facts)
     # The node and the leader both report an error of the proxy, each with its own prefix.
     causes = {text.partition(": ")[2] for text in answer.warnings}
+    answer.warnings = [text for text in answer.warnings if not _is_in(text, node.reason)]
     answer.warnings[:0] = (
         text
         for text in _warnings(ctx, report)
@@ -116,6 +117,11 @@ def _show_all(
     if not screen.is_json:
         status_page.show(facts)
     return node.state, answer
+
+
+def _is_in(warning: str, verdict: str) -> bool:
+    """Return whether the verdict already has the cause that follows a warning's prefix."""
+    return (warning.partition(": ")[2] or warning) in verdict
 
 
 def _ask(
@@ -154,7 +160,19 @@ def _ask(
         answer.caveat = problem
     elif problem:
         answer.problems.insert(0, problem)
+    answer.problems += _find_lost_drop_ins(state_dir, answer)
     return answer
+
+
+def _find_lost_drop_ins(state_dir: StateDir, answer: Answer) -> list[str]:
+    """Describe the units that no longer control their stacks. A record can outlast its stack."""
+    names = {program.state.name for program in answer.programs}
+    if not any(name.endswith("_endpoint") for name in names):
+        return []
+    from swarmd.state.stack_units import StackUnit  # noqa: PLC0415 - not needed by most nodes
+
+    units = (unit for unit in StackUnit.read_all(state_dir) if f"{unit.stack}_endpoint" in names)
+    return list(filter(None, map(StackUnit.describe_loss, units)))
 
 
 def _warnings(ctx: click.Context, report: NodeReport) -> list[str]:

@@ -118,13 +118,23 @@ class Gate:
     def set_note(self, text: str) -> None:
         self._write("note", text.replace("\0", "")[:_MAX_NOTE_CHARS])
 
+    def request_reopen(self) -> None:
+        """Pass a SIGUSR2 on to the endpoint, which then reopens the logs."""
+        self._write("reopen", "requested")
+
+    def take_reopen_request(self) -> bool:
+        return self._take("reopen")
+
     def mark_stopped(self, task_id: str) -> None:
         """Record that a task is about to end with its stack, and not by a crash."""
         self._write(f"task-{task_id}", "stopped")
 
     def take_mark(self, task_id: str) -> bool:
+        return self._take(f"task-{task_id}")
+
+    def _take(self, name: str) -> bool:
         try:
-            (self.directory / f"task-{task_id}").unlink()
+            (self.directory / name).unlink()
         except OSError:
             return False
         return True

@@ -10,7 +10,7 @@ import signal
 import subprocess
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -22,9 +22,11 @@ from swarmd.ctl.supervisord.settings import EndpointSettings
 from swarmd.errors import SwarmError
 from swarmd.launcher import python_command
 from swarmd.state.stack_gates import STOP_MODULE, Gate, Phase
+from swarmd.state.stack_units import StackUnit
 from swarmd.supervisor_endpoint import starts
 from swarmd.supervisor_endpoint.daemon import Daemon
 from swarmd.system.trees import remove_tree
+from swarmd.system.units import systemctl
 
 STOP_SIGNALS: Final = {signal.SIGTERM, signal.SIGINT, signal.SIGQUIT}
 """Every thread must block these, so that their sender is known."""
@@ -103,6 +105,8 @@ class Lifecycle:
                 remove_tree(self._gate.directory)
         elif record and all(map(stopping.is_off, specs.values())):
             gate.close()
+            # The holder exits by itself, but Restart=always would undo that.
+            systemctl("stop", "--no-block", "--", record.name)
 
     def _follow_gate(self) -> None:
         is_ready = False
@@ -122,6 +126,8 @@ class Lifecycle:
             elif phase.is_start:
                 self._start(phase)
             elif is_ready:
+                if self._gate.take_reopen_request():
+                    os.kill(os.getpid(), signal.SIGUSR2)
                 self._woken.wait(_IDLE_SECONDS)
             else:
                 self._cluster.in_loop(self._cluster.resume)
@@ -133,11 +139,23 @@ class Lifecycle:
 
     def _upgrade(self) -> None:
         """Convert what 0.6.0 has left: a blocked unit, and dependencies in place of priorities."""
-        try:
-            if unit.convert(self._settings, self._cluster.state_dir):
-                self._gate.register_endpoint()
+        with self._converting():
             if self._cluster.has_manager:
                 self._cluster.in_loop(self._daemon.drop_dependencies)
+        with self._converting():
+            if record := unit.convert(self._settings, self._cluster.state_dir):
+                self._gate.register_endpoint()
+                # The unit's own commands may need this thread.
+                self._cluster.start_thread(partial(self._start_converted, record))
+
+    def _start_converted(self, record: StackUnit) -> None:
+        with self._converting():
+            unit.start_converted(record, self._cluster.state_dir)
+
+    @contextlib.contextmanager
+    def _converting(self) -> Iterator[None]:
+        try:
+            yield
         except (OSError, SwarmError) as error:
             self._log.critical(f"cannot convert the stack of swarmd 0.6.0: {error}")
 

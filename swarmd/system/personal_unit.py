@@ -87,20 +87,28 @@ def install() -> bool:
 
     Only a new unit is enabled, so that `systemctl --user disable` lasts.
     """
-    path, old, programs = _path(), _read(), _find_programs()
-    has_own_home = os.path.realpath(Path.home()) == os.path.realpath(account().pw_dir)
-    is_free = is_installed() or not os.path.lexists(path)
-    if not (programs and has_own_home and is_free and _LOGIND.exists()):
-        return False
-    if (text := _render(*programs)) in ("", old):
+    old, is_free = _read(), is_installed() or not os.path.lexists(path())
+    if not is_free or (text := _choose_text()) in ("", old):
         return False
     with contextlib.suppress(OSError):  # the user is then advised to use a crontab
         make_directory(_link().parent, READABLE_DIR)
-        update_file(path, text.encode())
+        update_file(path(), text.encode())
         if not old:
-            _link().symlink_to(path)
+            _link().symlink_to(path())
             flush(_link().parent)
     return True
+
+
+def is_expected() -> bool:
+    """Return whether the node has been started in a way that installs the unit."""
+    return os.path.lexists(configuration()) and bool(_choose_text())
+
+
+def _choose_text() -> str:
+    """Return the text of the unit, or "" if this user cannot have one."""
+    has_own_home = os.path.realpath(Path.home()) == os.path.realpath(account().pw_dir)
+    programs = _find_programs() if has_own_home and _LOGIND.exists() else None
+    return _render(*programs) if programs else ""
 
 
 def account() -> pwd.struct_passwd:
@@ -110,18 +118,18 @@ def account() -> pwd.struct_passwd:
         return pwd.struct_passwd((str(os.geteuid()), "", 0, 0, "", "/nonexistent", ""))
 
 
-def _path() -> Path:
+def path() -> Path:
     """Return the file. systemd does not know of an XDG_CONFIG_HOME that only the shell sets."""
     return Path(account().pw_dir, ".config/systemd/user", UNIT)
 
 
 def _link() -> Path:
-    return _path().parent / "default.target.wants" / UNIT
+    return path().parent / "default.target.wants" / UNIT
 
 
 def _read() -> str:
     try:
-        text = _path().read_text(errors="replace")
+        text = path().read_text(errors="replace")
     except OSError:
         return ""
     return text if text.startswith(_HEADER) else ""

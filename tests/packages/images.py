@@ -19,12 +19,13 @@ MIGRATED_PROGRAMS = (
     "supervisor cron gunicorn celery python3-rq redis-server default-jre-headless php-fpm"
     " libfcgi-bin python3-flask puma ruby-sidekiq"
 )
+_MANAGEMENT = "puppet-agent puppet-module-camptocamp-systemd"
 _PACKAGES = {
     "bullseye": (_TOOLS, f"{_DEPENDENCIES} etcd-server"),
     "bookworm": (_TOOLS, f"{_DEPENDENCIES} python3-venv"),
     "trixie": (
         f"{_TOOLS},systemd-sysv,systemd-resolved,dbus,sudo,curl,busybox-static",
-        f"{_DEPENDENCIES} {_PERSONAL} {_SERVERS} {_EXAMPLES} {MIGRATED_PROGRAMS}",
+        f"{_DEPENDENCIES} {_PERSONAL} {_SERVERS} {_EXAMPLES} {MIGRATED_PROGRAMS} {_MANAGEMENT}",
     ),
 }
 """The packages that each release has installed, and those that it can install."""

@@ -253,5 +253,5 @@ def test_removal_starts_only_what_was_running(server):
     server.check(f"systemctl start supervisor; ! ls /etc/systemd/system/*.d/swarmd.conf; {SETTLED}")
     pids = server.check(PIDS)
     server.check(f"apt install {NEW}; swarmd start")
-    server.wait("swarmd status | grep 'Nothing is running'", 60)
+    server.wait("swarmd status | grep 'supervisor.service has lost'", 60)
     assert server.check(PIDS) == pids

@@ -10,7 +10,7 @@ import click
 import psutil
 
 from swarmd.cli import preflight
-from swarmd.cli.doctor import disk, host, network, proxy, rules, subnets
+from swarmd.cli.doctor import disk, files, host, network, proxy, rules, subnets
 from swarmd.cli.doctor.findings import Finding, Severity, error, skipped
 from swarmd.cli.join_settings import with_join_settings
 from swarmd.cli.last_options import last_options
@@ -35,6 +35,7 @@ _CHECKS: Final[dict[str, Callable[[NodeConfig], Iterable[Finding]]]] = {
     "clock": host.check_clock,
     "tls": host.check_certificate,
     "boot": host.check_boot,
+    "files": files.check_files,
     "managers": network.check_managers,
 }
 _COLORS: Final = {Severity.OK: "green", Severity.WARNING: "yellow", Severity.ERROR: "red"}
@@ -48,8 +49,9 @@ def doctor(config: Path | None, state_dir: Path, as_json: bool) -> None:
     """Check that this host can run a node, and print a fix for each problem.
 
     Lists the node's problems. Checks the configuration file, required programs, cgroups, ports,
-    HTTPS proxy, nftables rules, firewall, subnets, disk, clock, certificate, start at boot and the
-    connection to the managers. The node does not need to be running, and nothing is changed.
+    HTTPS proxy, nftables rules, firewall, subnets, disk, clock, certificate, start at boot, the
+    files that swarmd has installed, and the connection to the managers. The node does not need to
+    be running, and nothing is changed.
 
     Exit status: 1 if any check reports an error, otherwise 0.
     """

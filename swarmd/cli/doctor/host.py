@@ -12,6 +12,7 @@ from typing import Final
 import psutil
 
 from swarmd.cli import supervisord as sv
+from swarmd.cli.doctor import files
 from swarmd.cli.doctor.findings import Finding, error, ok, skipped, warning
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.node_state import stall_error
@@ -186,5 +187,5 @@ def check_boot(config: NodeConfig) -> Iterator[Finding]:
         )
     elif unit:
         yield warning(f"{UNIT} is not enabled at boot", f"{unit.command} enable swarmd")
-    else:
+    elif not any(files.check_units(config.state_dir)):  # that check has the right fix
         yield warning("nothing starts this node at boot", boot_advice.fix(config.state_dir))

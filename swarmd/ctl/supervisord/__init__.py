@@ -15,6 +15,7 @@ event listeners. Because it is an ordinary service, the node itself loads nothin
     local_node.py   finds this host's node
     predecessor.py  finds, stops and starts the old supervisord
     unit.py         lets its systemd unit control the stack
+    drop_in.py      the text of that unit's drop-in
     unit_settings.py  applies that unit's settings and variables to the programs
     unit_paths.py   lists the paths that the unit must allow
     unit_conversion.py  adds them to a converted Compose file

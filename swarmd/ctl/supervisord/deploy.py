@@ -97,6 +97,8 @@ async def deploy_file(
             click.echo("\n".join(line for line in lines if not line.startswith(" ")))
             click.echo("All checks passed, and nothing was changed")
             return 0
+        if status := await _restore_unit(lock, control, plan, dry_run=dry_run):
+            return status
     if dry_run:
         return await rollout.preview(control, plan.stack, settings, members)
     await asyncio.to_thread(plan.create_logs)
@@ -106,6 +108,16 @@ async def deploy_file(
     return await rollout.run(
         control, plan.stack, settings, request, options=options, members=members
     )
+
+
+async def _restore_unit(lock: int, control: Control, plan: Plan, *, dry_run: bool) -> int:
+    if not (plan.record and plan.record.has_lost_drop_in):
+        return 0
+    if not dry_run:
+        return await detached.run(lock, control, move.restore_unit, plan)
+    restart = ", and restart its programs" if plan.rival else ""
+    click.echo(f"Would restore the drop-in of {plan.record.name}{restart}")
+    return 0
 
 
 def _prepare_gate(plan: Plan, state_dir: StateDir, *, is_new: bool) -> None:

@@ -88,6 +88,37 @@ async def take_over(
     return status
 
 
+async def restore_unit(control: Control, plan: Plan) -> int:
+    """Give a unit its drop-in back, and replace any supervisord that it has started meanwhile."""
+    settings, record, rival = plan.settings, plan.record, plan.rival
+    assert record is not None
+    state_dir = StateDir(Path(settings.state_dir))
+    if rival:
+        _say(f"Stopping the supervisord of {record.name} and its programs")
+        await asyncio.to_thread(rival.stop, Path(settings.file))
+        Gate.find(state_dir, settings.stack).close()
+    try:
+        await asyncio.to_thread(unit.attach, record, state_dir)
+        if rival or Gate.find(state_dir, settings.stack).phase.is_open:
+            await asyncio.to_thread(systemctl, "start", "--no-block", "--", record.name)
+            await _start_endpoint(control, settings.stack)
+            await asyncio.to_thread(systemctl, "start", "--", record.name)
+    except (OSError, SwarmError, aio.AioRpcError):
+        if rival:
+            await asyncio.to_thread(start_old, rival, settings)
+            _say("The stack did not start, so supervisord runs the programs again")
+        raise
+    _say(f"Restored the drop-in of {record.name}")
+    return 0
+
+
+async def _start_endpoint(control: Control, stack: str) -> None:
+    """Undo `swarmd stop STACK`, which a holder without root's rights cannot."""
+    found = await list_named(control, "service", [supervisor_programs.endpoint_name(stack)])
+    if ids := [item.id for item in found.values() if stopping.is_stopped(item.spec)]:
+        await operations.begin(control, Deployment.START, service_ids=ids)
+
+
 def _stop_old(old: Predecessor, settings: EndpointSettings, record: StackUnit | None) -> None:
     """Stop supervisord, and prepare the host for the stack. A boot would still undo this."""
     state_dir = StateDir(Path(settings.state_dir))
@@ -330,7 +361,8 @@ async def _hand_back(
         running[task.service_annotations.name].add(task.slot)
     echo_wrapped(f"Stopping the programs of {settings.stack}")
     record = unit.find_record(StateDir(Path(settings.state_dir)), settings.stack)
-    if record and show_unit("--", record.name).get("ActiveState") == "active":
+    is_attached = record and not record.has_lost_drop_in
+    if record and is_attached and show_unit("--", record.name).get("ActiveState") == "active":
         # A boot undoes this stop, which can take minutes, but not the stored one.
         await asyncio.to_thread(systemctl, "stop", "--", record.name)
     stop = await operations.begin(control, Deployment.STOP, service_ids=service_ids)

@@ -55,6 +55,8 @@ class Plan:
     record: StackUnit | None
     """The unit that is to control the stack."""
     umask: int
+    rival: Predecessor | None
+    """The supervisord that this unit has started since it lost its drop-in."""
 
     def create_logs(self) -> None:
         log_files.make_default_directory(self.settings)
@@ -77,7 +79,9 @@ def make_plan(
     previous = None if old and not is_here else previous
     record = unit.find_record(state_dir, name) if previous else None
     previous = previous and unit_settings.with_last_start(previous, record)
-    old = None if old and is_here and not old.pid else old
+    is_rival = old and old.pid and record and record.has_lost_drop_in and old.unit == record.name
+    rival = old if is_rival else None
+    old = None if old and is_here and (rival or not old.pid) else old
     _check_node(psutil.Process(report["pid"]), old, name if is_here else "")
     known = previous.variables if previous else old.environment if old else {}
     inherited = previous.inherited if previous else filter(is_inherited, known)
@@ -126,11 +130,11 @@ def make_plan(
         found.check_rights(stack.services, deployed)
     found.check_endpoint(source, previous)
     in_use = _addresses(previous, deployed) if is_here else {}
-    _check_addresses(found, _addresses(settings, stack.services.values()), in_use, old)
+    _check_addresses(found, _addresses(settings, stack.services.values()), in_use, old or rival)
     found.conclude()
     stack = replace(stack, notices=(*stack.notices, *found.warnings, *notices))
     stack = _with_endpoint(stack, settings, source)
-    return Plan(settings, stack, old, _logins(source, variables), record, source.umask)
+    return Plan(settings, stack, old, _logins(source, variables), record, source.umask, rival)
 
 
 def _check_addresses(

@@ -13,6 +13,7 @@ from typing import Any, Final
 import psutil
 
 from swarmd.errors import FailedPreconditionError
+from swarmd.state.stack_units import drop_in_path
 from swarmd.system import node_sections
 from swarmd.system.units import show_unit, systemctl
 
@@ -25,7 +26,6 @@ _DEFAULT_FILES: Final = (
     "/etc/supervisord.conf",
     "/etc/supervisor/supervisord.conf",
 )
-DROP_IN_NAME: Final = "swarmd.conf"
 HOLDER: Final = "swarmd.supervisor_unit"
 """The module that the drop-in runs in place of supervisord."""
 
@@ -100,10 +100,6 @@ class Predecessor:
 
     def _systemctl(self, *arguments: str) -> None:
         systemctl(*_scope(self.uid, self.is_user_unit), *arguments)
-
-
-def drop_in_path(unit: str, root: str = "/etc") -> Path:
-    return Path(root, "systemd/system", f"{unit}.d", DROP_IN_NAME)
 
 
 def _scope(uid: int, is_user_unit: bool) -> list[str]:

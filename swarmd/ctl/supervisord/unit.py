@@ -4,48 +4,33 @@ A drop-in replaces only the unit's commands, so systemd applies its order and pr
 """
 
 import contextlib
+import os
 import re
-import sys
 import time
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
 from swarmd import __version__
-from swarmd.ctl.supervisord import predecessor, unit_settings
-from swarmd.ctl.supervisord.predecessor import DROP_IN_NAME, HOLDER, Predecessor, drop_in_path
+from swarmd.ctl.supervisord import drop_in, predecessor, unit_settings
+from swarmd.ctl.supervisord.predecessor import HOLDER, Predecessor
 from swarmd.ctl.supervisord.settings import EndpointSettings
-from swarmd.errors import FailedPreconditionError, UnavailableError
+from swarmd.errors import FailedPreconditionError, SwarmError, UnavailableError
 from swarmd.state.mirror import read_report
 from swarmd.state.stack_gates import Gate, Phase
-from swarmd.state.stack_units import StackUnit
+from swarmd.state.stack_units import (
+    DROP_IN_NAME,
+    StackUnit,
+    drop_in_path,
+    is_blocked,
+    needrestart_path,
+    read_drop_in,
+)
 from swarmd.state.state_dir import READABLE_DIR, StateDir, make_directory, remove_file, replace_file
 from swarmd.system.trees import remove_tree
 from swarmd.system.units import show_unit, systemctl
 
-_RELEASES: Final = Path("/opt/swarmd/releases")
 _POLL_SECONDS: Final = 0.05
-# Never use the prefix "+": the unit's variables would then apply to a process of root.
-_CONTROL: Final = """\
-# swarmd runs this unit's programs. To undo that: swarmd rollback --to supervisord {stack}
-[Unit]
-{order}
-[Service]
-Type=notify
-NotifyAccess=exec
-PIDFile=
-RemainAfterExit=no
-ExecStart=
-ExecStart={holder} hold {arguments}
-ExecStop=
-KillSignal=SIGTERM
-KillMode=mixed
-TimeoutStopSec=infinity
-RestartPreventExitStatus=78
-"""
-_NODE_UNITS: Final = "swarmd.service swarmd-resume.service"
-_ORDER: Final = f"Wants={_NODE_UNITS}\nAfter={_NODE_UNITS}\n"
-_RELOAD: Final = "ExecReload=\nExecReload={holder} reload {arguments}\n"
 # A started unit would run every program a second time, and its ExecStop would stop swarmd's.
 _BLOCK: Final = """\
 [Unit]
@@ -63,10 +48,14 @@ $nrconf{{override_rc}}{{qr(^{pattern}$)}} = 0;
 
 
 def new_record(settings: EndpointSettings) -> StackUnit | None:
-    """Return the record of a stack whose supervisord had a system unit that still exists."""
+    """Return the record of a stack whose supervisord had a system unit that still exists.
+
+    Raise SwarmError if that unit cannot control a stack.
+    """
     old = settings.predecessor
     if not (old and old.has_system_unit and _is_loaded(old.unit)):
         return None
+    unit_settings.check_movable(old.unit)
     predecessor = asdict(replace(old, pid=0, environment={}))
     return StackUnit(
         stack=settings.stack, name=old.unit, uid=0, file=settings.file, predecessor=predecessor
@@ -78,9 +67,11 @@ def _is_loaded(unit: str) -> bool:
 
 
 def find_record(state_dir: StateDir, stack: str) -> StackUnit | None:
-    """Return the record if its unit controls the stack."""
+    """Return the record if its unit controls the stack, or has only lost its drop-in."""
     record = StackUnit.read(state_dir, stack)
-    return record if record and is_attached(record.name) and _is_loaded(record.name) else None
+    if record and (is_attached(record.name) or record.has_lost_drop_in):
+        return record if _is_loaded(record.name) else None
+    return None
 
 
 def find_predecessor(path: Path, state_dir: StateDir | None) -> Predecessor | None:
@@ -102,25 +93,23 @@ def find_left_behind(stack: str) -> str:
 
 
 def is_attached(unit: str) -> bool:
-    return HOLDER in _read_drop_in(unit)
-
-
-def is_blocked(unit: str) -> bool:
-    return "AssertPathExists" in _read_drop_in(unit)
-
-
-def _read_drop_in(unit: str, root: str = "/etc") -> str:
-    with contextlib.suppress(OSError):
-        return drop_in_path(unit, root).read_text()
-    return ""
+    return HOLDER in read_drop_in(unit)
 
 
 def attach(record: StackUnit, state_dir: StateDir, *, is_temporary: bool = False) -> None:
-    """Install or update the drop-in. An existing gate keeps its phase, and a new one is open.
+    """Install or update the drop-in, unless the user has edited it.
 
-    With a temporary one, the next boot returns to supervisord.
+    An existing gate keeps its phase, and a new one is open. With a temporary drop-in, the next boot
+    returns to supervisord.
     """
     gate, properties = Gate.of_unit(state_dir, record.stack), show_unit("--", record.name)
+    text = drop_in.render(
+        state_dir,
+        record.stack,
+        properties,
+        follows_node=str(state_dir.root) == "/var/lib/swarmd" and _is_loaded("swarmd.service"),
+        reloads=unit_settings.reloads_daemon(record.name),
+    )
     for other in StackUnit.read_all(state_dir):
         if other.name == record.name and other.stack != record.stack:
             forget(other, state_dir)
@@ -130,39 +119,16 @@ def attach(record: StackUnit, state_dir: StateDir, *, is_temporary: bool = False
     gate.create(record.uid)
     if is_new:
         gate.enter(Phase.RUNNING)
-    is_nodes_unit = str(state_dir.root) == "/var/lib/swarmd" and _is_loaded("swarmd.service")
-    template = _CONTROL + (_RELOAD if unit_settings.reloads_daemon(record.name) else "")
-    text = template.format(
-        stack=record.stack,
-        order=_ORDER if is_nodes_unit else "",
-        holder=f"{_quote(_python())} -EPm {HOLDER}",
-        arguments=" ".join(map(_quote, (gate.directory, state_dir.root, record.stack))),
-    )
-    # This creates a mount namespace, which would hide the mounts of an ExecStartPre=.
-    if properties.get("ProtectSystem") == "strict" or properties.get("ReadOnlyPaths"):
-        text += f"ReadWritePaths=-{gate.directory.parent}\n"
-    pattern = re.escape(record.name).replace("@", r"\@")
-    _write(_needrestart_path(record.name), _NEEDRESTART.format(unit=record.name, pattern=pattern))
-    is_temporary = is_temporary and not _read_drop_in(record.name)  # that one would hide it
-    _replace_drop_in(record.name, text, "/run" if is_temporary else "/etc")
+    if not os.path.lexists(path := needrestart_path(record.name)):
+        pattern = re.escape(record.name).replace("@", r"\@")
+        _write(path, _NEEDRESTART.format(unit=record.name, pattern=pattern))
+    old_text = read_drop_in(record.name)
+    if gate.directory.name in old_text and drop_in.is_edited(old_text):
+        text = old_text
+    # One in /etc would hide the temporary drop-in.
+    _replace_drop_in(record.name, text, "/run" if is_temporary and not old_text else "/etc")
     if HOLDER not in show_unit("--", record.name).get("ExecStart", ""):
-        raise FailedPreconditionError(
-            f"a drop-in of {record.name} that follows {DROP_IN_NAME} sets ExecStart=: give it an"
-            " earlier name, such as override.conf"
-        )
-
-
-def _python() -> str:
-    """Return the interpreter by a path that outlasts an upgrade."""
-    is_release = Path(sys.prefix).resolve().parent == _RELEASES
-    return str(_RELEASES.with_name("latest") / "bin/python") if is_release else sys.executable
-
-
-def _quote(word: object) -> str:
-    text = str(word).replace("%", "%%").replace("$", "$$")
-    return (
-        text if re.fullmatch(r"[\w/.-]+", text) else '"' + re.sub(r'(["\\])', r"\\\1", text) + '"'
-    )
+        raise FailedPreconditionError(unit_settings.describe_later(record.name, "ExecStart"))
 
 
 def begin_start(record: StackUnit, state_dir: StateDir) -> None:
@@ -173,9 +139,7 @@ def begin_start(record: StackUnit, state_dir: StateDir) -> None:
     systemctl("start", "--no-block", "--", record.name)
     while gate.read_variables() is None:
         if not show_unit("--", record.name).get("Job") and gate.read_variables() is None:
-            raise UnavailableError(
-                f"{record.name} did not start: see `journalctl -u {record.name}`"
-            )
+            raise _start_error(record.name)
         time.sleep(_POLL_SECONDS)
 
 
@@ -198,7 +162,7 @@ def give_back(old: Predecessor) -> None:
     if HOLDER in show_unit("--", old.unit).get("ExecStart", ""):
         systemctl("stop", "--", old.unit)
     was_disabled = old.is_enabled and is_blocked(old.unit)
-    remove_file(_needrestart_path(old.unit))
+    remove_file(needrestart_path(old.unit))
     _replace_drop_in(old.unit, "", "")
     if was_disabled:
         systemctl("enable", "--", old.unit)
@@ -207,32 +171,48 @@ def give_back(old: Predecessor) -> None:
 def forget(record: StackUnit, state_dir: StateDir) -> None:
     """Let the stack run without a unit. A holder exits, and stops nothing."""
     record.delete(state_dir)
-    remove_file(_needrestart_path(record.name))
+    remove_file(needrestart_path(record.name))
     if (gate := Gate.of_unit(state_dir, record.stack)).exists:
         Gate(state_dir.volatile.gates / record.stack).enter(gate.phase)
         remove_tree(gate.directory)
 
 
-def convert(settings: EndpointSettings, state_dir: StateDir) -> bool:
-    """Attach a unit that 0.6.0 has blocked, while its programs keep running. Return whether so."""
+def convert(settings: EndpointSettings, state_dir: StateDir) -> StackUnit | None:
+    """Attach a unit that 0.6.0 has blocked, while its programs keep running. Return its record."""
     old = settings.predecessor
     is_new_node = read_report(state_dir).get("version") == __version__  # others ignore the gate
     if not (is_new_node and old and old.has_system_unit and is_blocked(old.unit)):
-        return False
-    if not (record := new_record(settings)):
-        return False
-    attach(record, state_dir)
-    # With 0.6.0, the programs started with the node.
-    if old.is_enabled or show_unit("swarmd.service").get("UnitFileState") == "enabled":
-        systemctl("enable", "--", record.name)
-    systemctl("start", "--no-block", "--", record.name)
-    return True
+        return None
+    if record := new_record(settings):
+        try:
+            attach(record, state_dir)
+            # With 0.6.0, the programs started with the node.
+            if old.is_enabled or show_unit("swarmd.service").get("UnitFileState") == "enabled":
+                systemctl("enable", "--", record.name)
+        except (OSError, SwarmError):
+            detach(record, state_dir)
+            raise
+    return record
+
+
+def start_converted(record: StackUnit, state_dir: StateDir) -> None:
+    """Start such a unit. Block it again if that fails, because a boot would wait for it in vain."""
+    with contextlib.suppress(UnavailableError):
+        systemctl("start", "--", record.name)
+    is_active = show_unit("--", record.name).get("ActiveState") == "active"
+    if not is_active and Gate.of_unit(state_dir, record.stack).phase.is_open:
+        detach(record, state_dir)
+        raise _start_error(record.name)
+
+
+def _start_error(unit: str) -> UnavailableError:
+    return UnavailableError(f"{unit} did not start: see `journalctl -u {unit}`")
 
 
 def _replace_drop_in(unit: str, text: str, root: str) -> None:
     """Leave only the drop-in below `root`, if there is one."""
     wanted = {place: text if place == root else "" for place in ("/etc", "/run")}
-    if all(_read_drop_in(unit, place) == own for place, own in wanted.items()):
+    if all(read_drop_in(unit, place) == own for place, own in wanted.items()):
         return
     if text:
         _write(drop_in_path(unit, root), text)
@@ -241,10 +221,6 @@ def _replace_drop_in(unit: str, text: str, root: str) -> None:
         with contextlib.suppress(OSError):
             path.parent.rmdir()
     systemctl("daemon-reload")
-
-
-def _needrestart_path(unit: str) -> Path:
-    return Path(f"/etc/needrestart/conf.d/swarmd-{unit}.conf")
 
 
 def _write(path: Path, text: str) -> None:

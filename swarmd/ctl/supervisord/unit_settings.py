@@ -16,21 +16,32 @@ from swarmd.ctl.importers.directives import Directive, Notice, Section
 from swarmd.ctl.importers.draft import ulimit
 from swarmd.ctl.importers.systemd_file import Unit
 from swarmd.ctl.importers.systemd_filesystem import FileSystem
-from swarmd.ctl.supervisord.predecessor import DROP_IN_NAME, is_supervisord_command, read_place
+from swarmd.ctl.supervisord import drop_in
+from swarmd.ctl.supervisord.predecessor import is_supervisord_command, read_place
 from swarmd.ctl.supervisord.settings import EndpointSettings, find_user, is_inherited
 from swarmd.errors import FailedPreconditionError, SwarmError
-from swarmd.state.stack_units import StackUnit
+from swarmd.state.stack_units import DROP_IN_NAME, StackUnit
 from swarmd.system.flushing import flush_user_files
 from swarmd.system.units import show_unit
 from swarmd.text import is_unicode
 
-# systemd still applies these, or they concern only its main process.
+# systemd still applies these. They create the main process's surroundings, or start and stop it.
 _KEPT: Final = (
-    "Type ExecStart ExecStartPre ExecStartPost ExecCondition ExecReload ExecStopPost Environment"
-    " EnvironmentFile PassEnvironment UnsetEnvironment User WorkingDirectory UMask Restart*"
-    " Timeout* Kill* SendSIG* PIDFile GuessMainPID NotifyAccess RemainAfterExit StartLimit*"
-    " SuccessExitStatus PermissionsStartOnly Standard* Syslog* X-*"
+    "ExecStartPre ExecStartPost ExecCondition ExecReload ExecStopPost Environment EnvironmentFile"
+    " PassEnvironment UnsetEnvironment User WorkingDirectory UMask PermissionsStartOnly Standard*"
+    " Syslog* X-* Restart* StartLimit* Timeout* Runtime*Sec SuccessExitStatus FinalKillSignal"
 )
+# These only matter with a setting that the drop-in overrides.
+_UNUSED: Final = "GuessMainPID ReloadSignal WatchdogSignal"
+# A later drop-in may set these, and the holder still starts and stops the programs.
+_TOLERATED: Final = ("TimeoutStopSec", "RestartPreventExitStatus", "RestartForceExitStatus")
+_OBSTACLES: Final = {
+    "DynamicUser": "give it a permanent User=",
+    "RefuseManualStart": "remove that line",
+    "RefuseManualStop": "remove that line",
+    "RootDirectory": "swarmd cannot run in that directory",
+    "RootImage": "swarmd cannot run in that image",
+}
 _DIRECTORIES: Final = {"Runtime": "%t", "State": "%S", "Cache": "%C", "Logs": "%L"}
 _HINTS: Final = {
     "PrivateTmp": "the programs share the host's /tmp; swarmd_private_tmp=true gives each of a"
@@ -38,6 +49,7 @@ _HINTS: Final = {
     "Memory* CPU* Tasks*": "it no longer covers the programs; limit each with swarmd_limit_memory,"
     " swarmd_limit_cpu or swarmd_limit_pids",
     "ExecStop": "this command is not run; ExecStopPost= is",
+    "WatchdogSec": "it is turned off; swarmd_watchdog does the same for a program",
     "Group": "the programs have the groups of their user",
     "*": "it does not apply to the programs",
 }
@@ -45,7 +57,8 @@ _HINTS: Final = {
 
 def load(name: str) -> Unit:
     """Return the unit without swarmd's own drop-in."""
-    (unit,) = systemd_file.load_all([show_unit("--", name).get("FragmentPath") or name])
+    path = Path(show_unit("--", name).get("FragmentPath") or name)
+    (unit,) = systemd_file.load_all([str(path.with_name(name) if "@." in path.name else path)])
     for title, section in unit.sections.items():
         unit.sections[title] = Section(i for i in section.peek("*") if not _is_in_drop_in(i))
     return unit
@@ -53,6 +66,32 @@ def load(name: str) -> Unit:
 
 def _is_in_drop_in(directive: Directive) -> bool:
     return directive.location.file.endswith(f".d/{DROP_IN_NAME}")
+
+
+def check_movable(name: str) -> None:
+    """Raise FailedPreconditionError if the unit could not start and stop a stack."""
+    _check_obstacles(name, *_OBSTACLES)
+    unit = load(name)
+    later = [file for file in unit.files[1:] if Path(file).name > DROP_IN_NAME]
+    for item in unit.service.peek(*drop_in.SETTINGS.keys() - _TOLERATED):
+        is_harmless = item.key == "KillMode" and item.value != "none"
+        is_own = item.value == drop_in.SETTINGS[item.key]
+        if item.location.file in later and not (is_harmless or is_own):
+            raise FailedPreconditionError(f"{item.location}: {describe_later(name, item.key)}")
+
+
+def _check_obstacles(name: str, *keys: str) -> None:
+    properties = show_unit("--", name)
+    for key in keys:
+        if properties.get(key, "") not in ("", "no"):
+            raise FailedPreconditionError(f"{name} has {key}=: {_OBSTACLES[key]}")
+
+
+def describe_later(name: str, key: str) -> str:
+    return (
+        f"a drop-in of {name} that follows {DROP_IN_NAME} sets {key}=: give it an earlier name,"
+        " such as override.conf"
+    )
 
 
 def find_uid(properties: Mapping[str, str]) -> int:
@@ -92,9 +131,9 @@ def read_file_variables(unit: Unit) -> dict[str, str]:
 def convert(name: str, node_pid: int = 0) -> tuple[dict[str, Any], list[Notice]]:
     """Return the Compose keys for every program, and a warning for each setting that is lost."""
     unit = load(name)
+    _check_obstacles(name, "DynamicUser")
     section, user = unit.service, find_uid(show_unit("--", name))
-    if section.parse(systemd_syntax.boolean, "DynamicUser"):
-        raise FailedPreconditionError(f"{name} has DynamicUser=: give it a permanent User=")
+    section.consume("DynamicUser")
     _consume_equivalent(section, name, user)
     view = replace(unit, sections={"Service": Section(_file_system_directives(unit))})
     file_system, labels = FileSystem(view), systemd_process.options(unit)
@@ -150,7 +189,9 @@ def _warnings(section: Section) -> list[Notice]:
 
 def _consume_equivalent(section: Section, name: str, uid: int) -> None:
     """Consume the settings that keep their effect, or that have none."""
-    section.consume(*_KEPT.split())
+    named = ("ExecStop", "WatchdogSec")
+    section.consume(*_KEPT.split(), *_UNUSED.split(), *drop_in.SETTINGS.keys() - named)
+    section.accept("WatchdogSec", ("0", "infinity"))
     if has_wrapper(name):
         text = "is replaced: the variables that it sets are stored, but it no longer runs"
         section.warn(section.peek("ExecStart")[-1], text)
@@ -233,7 +274,16 @@ def read_into(record: StackUnit, node_pid: int = 0) -> list[str]:
     flush_user_files(_list_files(record.name))  # a boot reads them again
     if not has_wrapper(record.name):
         record.predecessor |= read_place(show_unit("--", record.name))
-    return list(map(str, notices))
+    return [*map(str, notices), *_describe_dropped(record.name)]
+
+
+def _describe_dropped(name: str) -> Iterator[str]:
+    """Name the unit's variables that swarmd sets for each program, or leaves out."""
+    if dropped := sorted(key for key in read_variables(name) if not is_inherited(key)):
+        yield (
+            f"{name} sets {', '.join(dropped)}, which the programs do not inherit: use"
+            " environment= in [supervisord]"
+        )
 
 
 def _list_files(name: str) -> Iterator[Path]:

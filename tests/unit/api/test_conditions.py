@@ -8,6 +8,7 @@ from swarmd import api
 from swarmd.api import conditions, task_labels
 from swarmd.api.conditions import NodeCondition, TaskCondition, UpdateCondition
 from swarmd.api.task_labels import StartReason, TaskLabel
+from swarmd.state.stack_units import StackUnit
 
 ERRORS = {
     "pinned to db1 (down)": TaskCondition.PINNED,
@@ -170,6 +171,12 @@ def test_older_managers_read_a_lost_port_as_loopback_only():
     assert {TaskCondition.LOOPBACK_ONLY, TaskCondition.LOST_PORT} == held(TaskCondition, status)
 
 
+def test_older_managers_read_a_lost_drop_in_as_a_refusal():
+    unit = StackUnit(stack="app", name="absent.service", uid=0, file="/a.conf", predecessor={})
+    status = api.TaskStatus(err=TaskCondition.STACK_REFUSED.text(unit.describe_loss()))
+    assert {TaskCondition.STACK_REFUSED, TaskCondition.UNIT_LOST} == held(TaskCondition, status)
+
+
 @pytest.mark.parametrize(("text", "condition"), MESSAGES.items())
 def test_released_task_messages(text, condition):
     assert {condition} - {None} == held(TaskCondition, api.TaskStatus(message=text))
@@ -218,7 +225,7 @@ def test_every_condition_and_label_has_a_released_example():
     examples = {*ERRORS.values(), *MESSAGES.values(), *NODES.values()}.union(*UPDATES.values())
     # These are in the previous tests.
     examples |= {TaskCondition.DATA_LOCKED, TaskCondition.DATA_WAIT, TaskCondition.NODE_REMOVED}
-    examples.add(TaskCondition.LOST_PORT)
+    examples |= {TaskCondition.LOST_PORT, TaskCondition.UNIT_LOST}
     assert {None, *TaskCondition, *UpdateCondition, *NodeCondition} == examples
     labels = {label.key for name, label in vars(TaskLabel).items() if name.isupper()}
     assert labels == {key for _, key, _, _ in LABELS}

@@ -18,12 +18,13 @@ from swarmd.api.supervisor_programs import Rank
 from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.concurrency import wait_event
-from swarmd.errors import ExitStatus, UnavailableError
+from swarmd.errors import ExitStatus, FailedPreconditionError, UnavailableError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.node_calls import NodeStream
 from swarmd.state.stack_gates import Gate, Phase
-from swarmd.state.stack_units import StackUnit
+from swarmd.state.stack_units import StackUnit, is_blocked
 from swarmd.state.state_dir import StateDir
+from swarmd.system.trees import remove_tree
 from swarmd.system.units import show_unit, systemctl
 from workers.agent.executors.errors import NotReadyError
 from workers.agent.tasks.task_manager import TaskManager
@@ -32,6 +33,7 @@ from workers.common.reconcile import report_problem
 log = get_logger(__name__)
 
 _STACK_NAME: Final = re.compile(r"[\w-]{1,63}", re.ASCII)
+_AT_REST: Final = (Phase.NEW, Phase.STOPPED)
 _POLL_SECONDS: Final = 0.1
 _IDLE_POLL_SECONDS: Final = 0.5
 _TURN_SECONDS: Final = 3.0  # without progress, after which a priority no longer delays the next
@@ -46,7 +48,7 @@ class _Unit(NamedTuple):
     is_due: bool = True
     """Whether a boot starts it."""
     is_attached: bool = True
-    """False if swarmd was removed and installed again, so that it runs supervisord."""
+    """False if an edit has replaced the holder, so that it runs supervisord."""
 
     def describe_hold(self, stack: str, *, is_stopped: bool) -> str:
         if self.is_due and not is_stopped:
@@ -78,7 +80,13 @@ class _Stack:
         default_factory=lambda: defaultdict(asyncio.Event)
     )
     note: str = ""
+    loss: str = ""
+    """What was wrong with the unit when the held tasks were last retried."""
     unit_check_at: float = 0.0
+
+    def retry_held(self) -> None:
+        for manager in self.held.values():
+            manager.retry()
 
 
 class Gates:
@@ -98,7 +106,13 @@ class Gates:
             if properties.get("LoadState") == "not-found":  # its package was removed
                 continue
             gate = Gate.of_unit(self._state_dir, unit.stack)
-            is_attached = str(gate.directory) in properties.get("ExecStart", str(gate.directory))
+            if is_blocked(unit.name):  # 0.7.0 failed to convert it, so it will never start
+                if gate.phase is Phase.NEW:
+                    with contextlib.suppress(OSError):
+                        await asyncio.to_thread(remove_tree, gate.directory)
+                continue
+            command = properties.get("ExecStart", str(gate.directory))
+            is_attached = str(gate.directory) in command or unit.has_lost_drop_in
             is_due = is_attached and properties.get("UnitFileState") in ("enabled", "generated")
             self._units[unit.stack] = _Unit(unit.name, is_due, is_attached)
             try:
@@ -168,11 +182,15 @@ class Gates:
         """Start a stopped stack for `swarmd start`, which itself starts the programs by name."""
         stack = request.decode(errors="replace")
         gate = self._gate(stack)
-        if _STACK_NAME.fullmatch(stack) and gate.phase in (Phase.NEW, Phase.STOPPED):
+        if _STACK_NAME.fullmatch(stack) and gate.phase in _AT_REST:
+            if loss := self._describe_loss(stack):
+                raise FailedPreconditionError(loss)
             gate.enter(Phase.NEW)
             self._changed.set()
             if gate.has_unit:
                 name = self._unit(stack).name
+                with contextlib.suppress(UnavailableError):  # this resets its start limit
+                    await asyncio.to_thread(systemctl, "reset-failed", "--", name)
                 await asyncio.to_thread(systemctl, "start", "--no-block", "--", name)
 
     async def run(self) -> None:
@@ -204,6 +222,8 @@ class Gates:
 
     def _describe_hold(self, stack: _Stack, gate: Gate, phase: Phase, *, is_program: bool) -> str:
         is_stopped = phase is Phase.STOPPED or (phase is Phase.STOPPING and is_program)
+        if phase in _AT_REST and (loss := self._describe_loss(stack.name)):
+            return TaskCondition.STACK_REFUSED.text(loss)
         if phase is Phase.STOPPED and (refusal := gate.note):
             return TaskCondition.STACK_REFUSED.text(refusal)
         if gate.has_unit and (is_stopped or phase is Phase.NEW):
@@ -214,6 +234,10 @@ class Gates:
         if phase.is_open or stack.is_forced_open or lacks_endpoint or not is_program:
             return ""
         return TaskCondition.WAITING.text("its stack to start")
+
+    def _describe_loss(self, stack: str) -> str:
+        unit = StackUnit.read(self._state_dir, stack) if self._gate(stack).has_unit else None
+        return unit.describe_loss() if unit else ""
 
     def _unit(self, stack: str) -> _Unit:
         if stack not in self._units:  # it was moved since this agent started
@@ -226,8 +250,7 @@ class Gates:
         if phase is not stack.phase:
             stack.phase, stack.held_since, stack.is_forced_open = phase, None, False
             stack.progress_at = self._clock.monotonic()
-            for manager in stack.held.values():
-                manager.retry()
+            stack.retry_held()
 
     def _reconcile(self, stack: _Stack) -> float | None:
         """Let the next tasks start, and return the seconds until the next check, if any."""
@@ -235,6 +258,9 @@ class Gates:
         self._follow(stack, gate.phase)
         if stack.phase.is_start and (stack.phase is not Phase.NEW or not gate.has_unit):
             self._limit_wait(stack, gate)
+        if stack.held and (loss := self._describe_loss(stack.name)) != stack.loss:
+            stack.loss = loss
+            stack.retry_held()
         self._give_turns(stack)
         if stack.phase is Phase.OPEN and not stack.starting:
             with contextlib.suppress(OSError):
@@ -263,8 +289,7 @@ class Gates:
             gate.advance(stack.phase, Phase.OPEN)
         except OSError:
             stack.is_forced_open = True
-            for manager in stack.held.values():
-                manager.retry()
+            stack.retry_held()
 
     def _give_turns(self, stack: _Stack) -> None:
         now, is_held = self._clock.monotonic(), stack.held and not stack.phase.is_open

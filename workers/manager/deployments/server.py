@@ -65,7 +65,7 @@ class DeploymentsApi(DeploymentsServicer):
         whole_stack = messages.StartOperationRequest(
             action=request.action, stacks=[request.subject]
         )
-        await stopped_stacks.start(self._store.view(), whole_stack, self._relay)
+        await stopped_stacks.prepare(self._store.view(), whole_stack, self._relay)
         # A large deployment takes several transactions, which must not depend on the client.
         return await asyncio.shield(self._start(request, context))
 
@@ -80,7 +80,7 @@ class DeploymentsApi(DeploymentsServicer):
         actions = deployments.OPERATIONS if has_targets else (Deployment.START,)
         if request.action not in actions or has_targets == request.HasField("spec"):
             raise InvalidArgumentError("an operation needs an action, and either targets or a spec")
-        await stopped_stacks.start(self._store.view(), request, self._relay)
+        await stopped_stacks.prepare(self._store.view(), request, self._relay)
         return await self._operate(request.action, request, context, deployments.OPERATION_KIND)
 
     async def AwaitChanges(

@@ -4,7 +4,7 @@ That stop is not stored. The node holds the stack's tasks, and only the node can
 """
 
 import contextlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from swarmd import api
@@ -40,8 +40,10 @@ def find_refusal(tx: ReadTx, service: api.Service, since: float) -> str:
     return next(filter(None, map(TaskCondition.STACK_REFUSED.detail, statuses)), "")
 
 
-async def start(tx: ReadTx, request: StartOperationRequest, relay: NodeCallRelay | None) -> None:
-    """Start the stacks that a start or restart needs. Refuse a part of a stopped one."""
+async def prepare(tx: ReadTx, request: StartOperationRequest, relay: NodeCallRelay | None) -> None:
+    """Start the stacks that a start or restart needs. Refuse what the node could not do."""
+    if request.action == Deployment.STOP:
+        _check_stop(tx, request)
     is_start = request.action in (Deployment.START, Deployment.RESTART)
     if relay is None or not is_start or request.HasField("spec"):
         return
@@ -53,21 +55,38 @@ async def start(tx: ReadTx, request: StartOperationRequest, relay: NodeCallRelay
                 await call.response()
 
 
+def _check_stop(tx: ReadTx, request: StartOperationRequest) -> None:
+    """Refuse to stop programs that supervisord may be running. The move back names the endpoint."""
+    for _, endpoint in _find_endpoints(tx, request):
+        hold = describe_hold(tx, endpoint)
+        if TaskCondition.UNIT_LOST.is_text(hold) and endpoint.id not in request.service_ids:
+            cause = hold.removeprefix(TaskCondition.STACK_REFUSED.prefix)
+            raise FailedPreconditionError(f"nothing was stopped: {cause}")
+
+
 def _find_closed(tx: ReadTx, request: StartOperationRequest) -> list[tuple[str, str]]:
     """Return the node and name of each affected stack whose endpoint does not run."""
-    of_replicas = (task.service_id for task in filter(None, map(tx.tasks.get, request.task_ids)))
     whole = {*request.stacks, *_stacks(tx, request.all_service_ids)}
     closed = []
-    for stack in sorted(whole | _stacks(tx, [*request.service_ids, *of_replicas])):
-        for endpoint in tx.services.find(by.name(supervisor_programs.endpoint_name(stack))):
-            hold = describe_hold(tx, endpoint)
-            if hold and not (stack in whole or endpoint.id in request.service_ids):
-                raise FailedPreconditionError(f"a program cannot start alone, because {hold}")
-            is_stopped = stopping.is_stopped(endpoint.spec)
-            if supervisor_programs.rank_of(endpoint) and (hold or is_stopped):
-                node_id = tasks.node_constraint(endpoint.spec.task).partition("==")[2].strip()
-                closed.append((node_id, stack))
+    for stack, endpoint in _find_endpoints(tx, request):
+        hold = describe_hold(tx, endpoint)
+        if hold and not (stack in whole or endpoint.id in request.service_ids):
+            raise FailedPreconditionError(f"a program cannot start alone, because {hold}")
+        if supervisor_programs.rank_of(endpoint) and (hold or stopping.is_stopped(endpoint.spec)):
+            node_id = tasks.node_constraint(endpoint.spec.task).partition("==")[2].strip()
+            closed.append((node_id, stack))
     return closed
+
+
+def _find_endpoints(
+    tx: ReadTx, request: StartOperationRequest
+) -> Iterator[tuple[str, api.Service]]:
+    """Yield the name and the endpoint of each stack that the request affects."""
+    of_replicas = (task.service_id for task in filter(None, map(tx.tasks.get, request.task_ids)))
+    service_ids = [*request.all_service_ids, *request.service_ids, *of_replicas]
+    for stack in sorted({*request.stacks, *_stacks(tx, service_ids)}):
+        for endpoint in tx.services.find(by.name(supervisor_programs.endpoint_name(stack))):
+            yield stack, endpoint
 
 
 def _stacks(tx: ReadTx, service_ids: Iterable[str]) -> set[str]:
