@@ -149,6 +149,7 @@ class ListProgramsResponse(Message):
     targets: Sequence[Target] = ()
     down_hosts: Sequence[str] = ()
     degraded_hosts: Sequence[str] = ()
+    host_problems: Sequence[str] = ()
     silent_hosts: Sequence[str] = ()
     local_states: Sequence[ServiceState] = ()
 

@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import re
 
 import pytest
 
@@ -45,3 +46,18 @@ def test_rules_open_published_ports_and_names(cloud, servers, name, source):
     assert servers[0].check("swarmctl node check") == "all 2 nodes can reach each other"
     for server in servers:
         server.check(reset)
+
+
+def test_blocked_overlay_traffic_is_a_problem_and_an_alert(servers):
+    manager, worker = servers
+    worker.check("""
+        nft 'add table inet block; add chain inet block in { type filter hook input priority 0; }'
+        nft add rule inet block in udp dport 4789 drop
+    """)
+    text = r"node2 \(10.0.0.2\) is blocked: allow port 4789/udp"
+    manager.wait(f"swarmctl alert ls --format json | grep -E '{text}'", 120)
+    for command in ("swarmd", "swarmctl"):
+        status, output = manager.run(f"{command} status --check")
+        assert (status, len(re.findall(text, " ".join(output.split())))) == (4, 1), output
+    worker.check("nft delete table inet block")
+    manager.wait("swarmd status --check", 60)

@@ -247,6 +247,11 @@ class Runtime:
                 group.create_task(tasks.run())
                 group.create_task(self.routing.run(tasks.task_statuses, lambda: networks.node))
                 group.create_task(self._mesh.run())
+                group.create_task(
+                    self._mesh.blocked_peers.run(
+                        lambda: networks.node, lambda: tasks.contact.is_connected
+                    )
+                )
                 group.create_task(self._removal.run())
                 group.create_task(self._outages.run())
                 group.create_task(self.data.run())

@@ -26,7 +26,7 @@ from swarmd.api.protos import plugin_pb2 as swarmd_dot_api_dot_protos_dot_plugin
 from swarmd.api.protos import types_pb2 as swarmd_dot_api_dot_protos_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!swarmd/api/protos/discovery.proto\x12\tswarmd.v1\x1a\x1eswarmd/api/protos/plugin.proto\x1a\x1dswarmd/api/protos/types.proto\"\x0f\n\rFollowRequest\"\xb7\x02\n\x0e\x46ollowResponse\x12\x10\n\x08\x63omplete\x18\x01 \x01(\x08\x12)\n\x08networks\x18\x02 \x03(\x0b\x32\x17.swarmd.v1.FoundNetwork\x12#\n\x05nodes\x18\x03 \x03(\x0b\x32\x14.swarmd.v1.FoundNode\x12)\n\x08services\x18\x04 \x03(\x0b\x32\x17.swarmd.v1.FoundService\x12#\n\x05tasks\x18\x05 \x03(\x0b\x32\x14.swarmd.v1.FoundTask\x12\x0f\n\x07removed\x18\x06 \x03(\t\x12\x0c\n\x04more\x18\x07 \x01(\x08\x12,\n\x0estarting_tasks\x18\x08 \x03(\x0b\x32\x14.swarmd.v1.FoundTask\x12&\n\x05local\x18\t \x01(\x0b\x32\x17.swarmd.v1.LocalRouting\"\x97\x02\n\x0cLocalRouting\x12\x30\n\x07version\x18\x01 \x01(\x0e\x32\x1f.swarmd.v1.LocalRouting.Version\x12\x12\n\ngeneration\x18\x02 \x01(\x04\x12\x0f\n\x07node_id\x18\x03 \x01(\t\x12:\n\rdynamic_ports\x18\x04 \x03(\x0b\x32#.swarmd.v1.LocalRouting.DynamicPort\x1a\x41\n\x0b\x44ynamicPort\x12\x0f\n\x07\x61\x64\x64ress\x18\x01 \x01(\t\x12\x13\n\x0btarget_port\x18\x02 \x01(\r\x12\x0c\n\x04port\x18\x03 \x01(\r\"1\n\x07Version\x12\x17\n\x13VERSION_UNSPECIFIED\x10\x00\x12\r\n\tVERSION_1\x10\x01\"K\n\x0c\x46oundNetwork\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0f\n\x07ingress\x18\x03 \x01(\x08\x12\x10\n\x08internal\x18\x04 \x01(\x08\"\xc0\x01\n\tFoundNode\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x36\n\taddresses\x18\x03 \x03(\x0b\x32#.swarmd.v1.FoundNode.AddressesEntry\x12\x15\n\rwireguard_key\x18\x04 \x01(\t\x12\x18\n\x10source_addresses\x18\x05 \x03(\t\x1a\x30\n\x0e\x41\x64\x64ressesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x8d\x02\n\x0c\x46oundService\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\r\n\x05stack\x18\x03 \x01(\t\x12\x31\n\x08networks\x18\x04 \x03(\x0b\x32\x1f.swarmd.v1.FoundService.Network\x12-\n\x05ports\x18\x05 \x03(\x0b\x32\x1e.docker.swarmkit.v1.PortConfig\x12\x0e\n\x06listen\x18\x06 \x01(\t\x12\x14\n\x0cprefer_local\x18\x07 \x01(\x08\x12\x10\n\x08\x61\x66\x66inity\x18\x08 \x01(\x08\x1a:\n\x07Network\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0f\n\x07\x61liases\x18\x02 \x03(\t\x12\x12\n\nvirtual_ip\x18\x03 \x01(\t\"\xd9\x02\n\tFoundTask\x12\n\n\x02id\x18\x01 \x01(\t\x12\x12\n\nservice_id\x18\x02 \x01(\t\x12\x0c\n\x04slot\x18\x03 \x01(\x04\x12\x0f\n\x07node_id\x18\x04 \x01(\t\x12\x36\n\taddresses\x18\x05 \x03(\x0b\x32#.swarmd.v1.FoundTask.AddressesEntry\x12;\n\x0c\x63hosen_ports\x18\x06 \x03(\x0b\x32%.swarmd.v1.FoundTask.ChosenPortsEntry\x12\r\n\x05names\x18\x07 \x03(\t\x12\x10\n\x08starting\x18\x08 \x01(\x08\x12\x11\n\tunhealthy\x18\t \x01(\x08\x1a\x30\n\x0e\x41\x64\x64ressesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x32\n\x10\x43hosenPortsEntry\x12\x0b\n\x03key\x18\x01 \x01(\r\x12\r\n\x05value\x18\x02 \x01(\r:\x02\x38\x01\x32o\n\tDiscovery\x12\x62\n\x06\x46ollow\x12\x18.swarmd.v1.FollowRequest\x1a\x19.swarmd.v1.FollowResponse\"!\xda\xe4\x19\x1d\n\x0cswarm-worker\n\rswarm-manager0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!swarmd/api/protos/discovery.proto\x12\tswarmd.v1\x1a\x1eswarmd/api/protos/plugin.proto\x1a\x1dswarmd/api/protos/types.proto\"\x0f\n\rFollowRequest\"\xb7\x02\n\x0e\x46ollowResponse\x12\x10\n\x08\x63omplete\x18\x01 \x01(\x08\x12)\n\x08networks\x18\x02 \x03(\x0b\x32\x17.swarmd.v1.FoundNetwork\x12#\n\x05nodes\x18\x03 \x03(\x0b\x32\x14.swarmd.v1.FoundNode\x12)\n\x08services\x18\x04 \x03(\x0b\x32\x17.swarmd.v1.FoundService\x12#\n\x05tasks\x18\x05 \x03(\x0b\x32\x14.swarmd.v1.FoundTask\x12\x0f\n\x07removed\x18\x06 \x03(\t\x12\x0c\n\x04more\x18\x07 \x01(\x08\x12,\n\x0estarting_tasks\x18\x08 \x03(\x0b\x32\x14.swarmd.v1.FoundTask\x12&\n\x05local\x18\t \x01(\x0b\x32\x17.swarmd.v1.LocalRouting\"\x97\x02\n\x0cLocalRouting\x12\x30\n\x07version\x18\x01 \x01(\x0e\x32\x1f.swarmd.v1.LocalRouting.Version\x12\x12\n\ngeneration\x18\x02 \x01(\x04\x12\x0f\n\x07node_id\x18\x03 \x01(\t\x12:\n\rdynamic_ports\x18\x04 \x03(\x0b\x32#.swarmd.v1.LocalRouting.DynamicPort\x1a\x41\n\x0b\x44ynamicPort\x12\x0f\n\x07\x61\x64\x64ress\x18\x01 \x01(\t\x12\x13\n\x0btarget_port\x18\x02 \x01(\r\x12\x0c\n\x04port\x18\x03 \x01(\r\"1\n\x07Version\x12\x17\n\x13VERSION_UNSPECIFIED\x10\x00\x12\r\n\tVERSION_1\x10\x01\"K\n\x0c\x46oundNetwork\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0f\n\x07ingress\x18\x03 \x01(\x08\x12\x10\n\x08internal\x18\x04 \x01(\x08\"\xe1\x01\n\tFoundNode\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x36\n\taddresses\x18\x03 \x03(\x0b\x32#.swarmd.v1.FoundNode.AddressesEntry\x12\x15\n\rwireguard_key\x18\x04 \x01(\t\x12\x18\n\x10source_addresses\x18\x05 \x03(\t\x12\r\n\x05is_up\x18\x06 \x01(\x08\x12\x10\n\x08hostname\x18\x07 \x01(\t\x1a\x30\n\x0e\x41\x64\x64ressesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x8d\x02\n\x0c\x46oundService\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\r\n\x05stack\x18\x03 \x01(\t\x12\x31\n\x08networks\x18\x04 \x03(\x0b\x32\x1f.swarmd.v1.FoundService.Network\x12-\n\x05ports\x18\x05 \x03(\x0b\x32\x1e.docker.swarmkit.v1.PortConfig\x12\x0e\n\x06listen\x18\x06 \x01(\t\x12\x14\n\x0cprefer_local\x18\x07 \x01(\x08\x12\x10\n\x08\x61\x66\x66inity\x18\x08 \x01(\x08\x1a:\n\x07Network\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0f\n\x07\x61liases\x18\x02 \x03(\t\x12\x12\n\nvirtual_ip\x18\x03 \x01(\t\"\xd9\x02\n\tFoundTask\x12\n\n\x02id\x18\x01 \x01(\t\x12\x12\n\nservice_id\x18\x02 \x01(\t\x12\x0c\n\x04slot\x18\x03 \x01(\x04\x12\x0f\n\x07node_id\x18\x04 \x01(\t\x12\x36\n\taddresses\x18\x05 \x03(\x0b\x32#.swarmd.v1.FoundTask.AddressesEntry\x12;\n\x0c\x63hosen_ports\x18\x06 \x03(\x0b\x32%.swarmd.v1.FoundTask.ChosenPortsEntry\x12\r\n\x05names\x18\x07 \x03(\t\x12\x10\n\x08starting\x18\x08 \x01(\x08\x12\x11\n\tunhealthy\x18\t \x01(\x08\x1a\x30\n\x0e\x41\x64\x64ressesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x32\n\x10\x43hosenPortsEntry\x12\x0b\n\x03key\x18\x01 \x01(\r\x12\r\n\x05value\x18\x02 \x01(\r:\x02\x38\x01\x32o\n\tDiscovery\x12\x62\n\x06\x46ollow\x12\x18.swarmd.v1.FollowRequest\x1a\x19.swarmd.v1.FollowResponse\"!\xda\xe4\x19\x1d\n\x0cswarm-worker\n\rswarm-manager0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -54,19 +54,19 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_FOUNDNETWORK']._serialized_start=724
   _globals['_FOUNDNETWORK']._serialized_end=799
   _globals['_FOUNDNODE']._serialized_start=802
-  _globals['_FOUNDNODE']._serialized_end=994
-  _globals['_FOUNDNODE_ADDRESSESENTRY']._serialized_start=946
-  _globals['_FOUNDNODE_ADDRESSESENTRY']._serialized_end=994
-  _globals['_FOUNDSERVICE']._serialized_start=997
-  _globals['_FOUNDSERVICE']._serialized_end=1266
-  _globals['_FOUNDSERVICE_NETWORK']._serialized_start=1208
-  _globals['_FOUNDSERVICE_NETWORK']._serialized_end=1266
-  _globals['_FOUNDTASK']._serialized_start=1269
-  _globals['_FOUNDTASK']._serialized_end=1614
-  _globals['_FOUNDTASK_ADDRESSESENTRY']._serialized_start=946
-  _globals['_FOUNDTASK_ADDRESSESENTRY']._serialized_end=994
-  _globals['_FOUNDTASK_CHOSENPORTSENTRY']._serialized_start=1564
-  _globals['_FOUNDTASK_CHOSENPORTSENTRY']._serialized_end=1614
-  _globals['_DISCOVERY']._serialized_start=1616
-  _globals['_DISCOVERY']._serialized_end=1727
+  _globals['_FOUNDNODE']._serialized_end=1027
+  _globals['_FOUNDNODE_ADDRESSESENTRY']._serialized_start=979
+  _globals['_FOUNDNODE_ADDRESSESENTRY']._serialized_end=1027
+  _globals['_FOUNDSERVICE']._serialized_start=1030
+  _globals['_FOUNDSERVICE']._serialized_end=1299
+  _globals['_FOUNDSERVICE_NETWORK']._serialized_start=1241
+  _globals['_FOUNDSERVICE_NETWORK']._serialized_end=1299
+  _globals['_FOUNDTASK']._serialized_start=1302
+  _globals['_FOUNDTASK']._serialized_end=1647
+  _globals['_FOUNDTASK_ADDRESSESENTRY']._serialized_start=979
+  _globals['_FOUNDTASK_ADDRESSESENTRY']._serialized_end=1027
+  _globals['_FOUNDTASK_CHOSENPORTSENTRY']._serialized_start=1597
+  _globals['_FOUNDTASK_CHOSENPORTSENTRY']._serialized_end=1647
+  _globals['_DISCOVERY']._serialized_start=1649
+  _globals['_DISCOVERY']._serialized_end=1760
 # @@protoc_insertion_point(module_scope)

@@ -221,11 +221,16 @@ class FoundNode(_message.Message):
     ADDRESSES_FIELD_NUMBER: _builtins.int
     WIREGUARD_KEY_FIELD_NUMBER: _builtins.int
     SOURCE_ADDRESSES_FIELD_NUMBER: _builtins.int
+    IS_UP_FIELD_NUMBER: _builtins.int
+    HOSTNAME_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     host: _builtins.str
     """The host's address."""
     wireguard_key: _builtins.str
     """The WireGuard public key. Empty if the node does not support encrypted networks."""
+    is_up: _builtins.bool
+    """The managers have no sign that the host is down or about to be. Set since 0.8.0."""
+    hostname: _builtins.str
     @_builtins.property
     def addresses(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """The node's IP address on each network, without a prefix length."""
@@ -242,10 +247,12 @@ class FoundNode(_message.Message):
         addresses: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         wireguard_key: _builtins.str = ...,
         source_addresses: _abc.Iterable[_builtins.str] | None = ...,
+        is_up: _builtins.bool = ...,
+        hostname: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "host", b"host", "id", b"id", "source_addresses", b"source_addresses", "wireguard_key", b"wireguard_key"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "host", b"host", "hostname", b"hostname", "id", b"id", "is_up", b"is_up", "source_addresses", b"source_addresses", "wireguard_key", b"wireguard_key"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

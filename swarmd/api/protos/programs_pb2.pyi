@@ -358,6 +358,7 @@ class ListProgramsResponse(_message.Message):
     DEGRADED_HOSTS_FIELD_NUMBER: _builtins.int
     SILENT_HOSTS_FIELD_NUMBER: _builtins.int
     LOCAL_STATES_FIELD_NUMBER: _builtins.int
+    HOST_PROBLEMS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def programs(self) -> _containers.RepeatedCompositeFieldContainer[Global___Program]: ...
     @_builtins.property
@@ -378,6 +379,10 @@ class ListProgramsResponse(_message.Message):
     def local_states(self) -> _containers.RepeatedCompositeFieldContainer[_states_pb2.ServiceState]:
         """The states of the same programs, with only what belongs on the request's node."""
 
+    @_builtins.property
+    def host_problems(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """"HOST: CAUSE" for the first few degraded nodes."""
+
     def __init__(
         self,
         *,
@@ -387,10 +392,11 @@ class ListProgramsResponse(_message.Message):
         degraded_hosts: _abc.Iterable[_builtins.str] | None = ...,
         silent_hosts: _abc.Iterable[_builtins.str] | None = ...,
         local_states: _abc.Iterable[_states_pb2.ServiceState] | None = ...,
+        host_problems: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["degraded_hosts", b"degraded_hosts", "down_hosts", b"down_hosts", "local_states", b"local_states", "programs", b"programs", "silent_hosts", b"silent_hosts", "targets", b"targets"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["degraded_hosts", b"degraded_hosts", "down_hosts", b"down_hosts", "host_problems", b"host_problems", "local_states", b"local_states", "programs", b"programs", "silent_hosts", b"silent_hosts", "targets", b"targets"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

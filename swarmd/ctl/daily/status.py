@@ -72,7 +72,7 @@ class Answer:
         """What is wrong apart from the programs."""
         self.caveat = ""
         """Why the view is partial, if that alone does not affect the exit status."""
-        self.warnings: list[str] = []
+        self.warnings = list(response.host_problems)
         """What does not affect the verdict."""
 
     def add_domains(self, response: ListDomainsResponse) -> None:

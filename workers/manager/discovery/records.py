@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from swarmd import api
-from swarmd.api import labels, networks, tasks
+from swarmd.api import labels, networks, nodes, tasks
+from swarmd.api.conditions import NodeCondition
 from swarmd.api.networking import (
     addresses,
     endpoints,
@@ -47,7 +48,15 @@ def from_node(node: api.Node) -> FoundNode | None:
         source_addresses=networks.source_addresses(node),
         addresses=overlay_addresses,
         wireguard_key=key,
+        is_up=_is_up(node),
+        hostname=node.description.hostname,
     )
+
+
+def _is_up(node: api.Node) -> bool:
+    """Count the unknown state after an election, which would otherwise change every record."""
+    is_away = nodes.announced_shutdown(node) or NodeCondition.RESTARTING.holds(node.status)
+    return not (is_away or nodes.is_down(node) or nodes.is_rebooting(node))
 
 
 def from_service(tx: ReadTx, service: api.Service) -> FoundService | None:

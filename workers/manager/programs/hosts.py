@@ -1,6 +1,7 @@
 """The nodes that `swarmd status` names in its verdict."""
 
 from collections.abc import Iterable
+from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, tasks
@@ -8,6 +9,8 @@ from swarmd.api.protos.programs_pb2 import ListProgramsResponse
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.store import ReadTx
+
+_MAX_CAUSES: Final = 3
 
 
 def add_impaired(tx: ReadTx, response: ListProgramsResponse) -> None:
@@ -17,6 +20,9 @@ def add_impaired(tx: ReadTx, response: ListProgramsResponse) -> None:
             response.down_hosts.append(_name(node))
         elif node_problems.is_degraded(node):
             response.degraded_hosts.append(_name(node))
+            if len(response.host_problems) < _MAX_CAUSES:
+                cause = next(iter(node_problems.of(node).values()))  # the warnings are last
+                response.host_problems.append(f"{_name(node)}: {cause}")
 
 
 def list_silent(tx: ReadTx, candidates: Iterable[api.Task]) -> list[str]:

@@ -5,12 +5,12 @@ import asyncio
 import pytest
 
 from swarmd import api
-from swarmd.api import conditions, networks
+from swarmd.api import conditions, networks, nodes
 from swarmd.api.protos.discovery_pb2 import FollowRequest
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders
-from workers.manager.discovery import server
+from workers.manager.discovery import records, server
 from workers.manager.discovery.server import DiscoveryApi
 
 RUNNING, SHUTDOWN = api.TaskState.RUNNING, api.TaskState.SHUTDOWN
@@ -246,3 +246,22 @@ async def test_older_nodes_route_to_unhealthy_tasks_only_if_all_are_unhealthy(ha
     await harness.change("tasks", first.id, status=api.TaskStatus(message="started"))
     await subscriber.receive()
     assert {first.id} == subscriber.records.keys()
+
+
+@pytest.mark.parametrize(
+    ("state", "message", "labels", "is_up"),
+    [
+        ("READY", "", {}, True),
+        ("UNKNOWN", "a new leader", {}, True),
+        ("UNKNOWN", conditions.NodeCondition.RESTARTING.text(), {}, False),
+        ("DISCONNECTED", conditions.NodeCondition.SHUTTING_DOWN.text(), {}, False),
+        ("DOWN", "", {}, False),
+        ("READY", "", {nodes.REBOOTING: "active"}, False),
+    ],
+)
+def test_record_shows_whether_a_node_is_up(state, message, labels, is_up):
+    node = api.Node(
+        status={"state": state, "message": message}, spec={"annotations": {"labels": labels}}
+    )
+    node.attachments.append(attachment(network(), "10.0.1.1"))
+    assert records.from_node(node).is_up is is_up

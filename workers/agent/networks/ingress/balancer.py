@@ -10,6 +10,7 @@ from swarmd.concurrency import Watched, time_limit
 from swarmd.system.commands import CommandError
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress import plan, rollback, routes, virtual_ips
+from workers.agent.networks.ingress.blocked_peers import BlockedPeers
 from workers.agent.networks.ingress.plan import Attachment, Peer
 from workers.agent.networks.ingress.virtual_ips import VirtualIP
 from workers.agent.networks.view import RoutingView
@@ -28,7 +29,9 @@ class Balancer:
         view: Watched[RoutingView],
         host: NetworkHost,
         clock: Clock,
+        blocked_peers: BlockedPeers,
     ) -> None:
+        self._blocked_peers = blocked_peers
         self._host = host
         self._view = view
         self._clock = clock
@@ -150,6 +153,7 @@ class Balancer:
         for attachment in self._probes.keys() - needed.keys():
             self._probes.pop(attachment).cancel()
             self._unreachable.pop(attachment, None)
+            self._blocked_peers.record(attachment, frozenset())
         for attachment in needed.keys() - self._probes.keys():
             probe = self._probe(needed[attachment], attachment)
             self._probes[attachment] = self._group.create_task(probe)
@@ -157,6 +161,7 @@ class Balancer:
     async def _probe(self, network_id: str, attachment: Attachment) -> None:
         def on_change(unreachable: frozenset[str]) -> None:
             self._unreachable[attachment] = unreachable
+            self._blocked_peers.record(attachment, unreachable)
             self.loop.wake()
 
         def peers() -> list[Peer]:

@@ -24,6 +24,7 @@ from workers.agent.networks.ingress import (
     ruleset,
 )
 from workers.agent.networks.ingress.balancer import Balancer
+from workers.agent.networks.ingress.blocked_peers import BlockedPeers
 from workers.agent.networks.ingress.conntrack_timeouts import ConntrackTimeouts
 from workers.agent.networks.ingress.drain import (
     can_have_clients,
@@ -65,7 +66,8 @@ class RoutingMesh(TrafficRouter):
         self._routing = routing
         self._view = routing.view
         self._clock = clock
-        self._balancer = Balancer(routing.view, host, clock)
+        self.blocked_peers = BlockedPeers(routing.view, clock)
+        self._balancer = Balancer(routing.view, host, clock, self.blocked_peers)
         self._port_watch = PortWatch(routing.view, host, dirs, clock)
         self._ipv6_proxy = host.ipv6_proxy(clock)
         self._table = host.table(ruleset.NAME)
@@ -237,6 +239,8 @@ class RoutingMesh(TrafficRouter):
         if attachment == self._attachment:
             return
         await cancel_and_wait(*self._attached_tasks)
+        if self._attachment:
+            self.blocked_peers.record(self._attachment, frozenset())
         work = (self._ipv6_proxy.run(), self._watch_nodes(attachment)) if attachment else ()
         self._attachment = attachment
         self._attached_tasks = list(map(self._group.create_task, work))
@@ -320,6 +324,7 @@ class RoutingMesh(TrafficRouter):
             for address in self._unreachable - unreachable:
                 log.info("node is reachable again", extra=fields(address=address))
             self._unreachable = unreachable
+            self.blocked_peers.record(attachment, unreachable)
             self._loop.wake()
 
         await self._host.probe_peers(
