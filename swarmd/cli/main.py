@@ -13,8 +13,9 @@ from typing import Any, Final
 import click
 from click.core import ParameterSource
 
-from swarmd import __version__, locations
+from swarmd import __version__
 from swarmd.cli import node_selection
+from swarmd.command_line import hints
 from swarmd.command_line.click_extensions import AliasedGroup, LazyCommand
 from swarmd.command_line.shell_completion import completion_command
 from swarmd.ctl import daily
@@ -69,6 +70,9 @@ class RootGroup(AliasedGroup):
             from swarmd.cli.last_options import supervised_options
 
             os.environ.update(supervised_options(os.environ))
+        if args[:1] == ["reload"] and args[1:] and not args[1].startswith("-"):
+            hint = hints.find_equivalent("reload", "swarmd")
+            ctx.fail(f"`reload` applies to the node's configuration, and takes no name. {hint}")
         ctx.meta[__name__] = not args or args[0].startswith("-")
         ctx.meta[node_selection.ARGUMENTS] = args[:] if ctx.meta[__name__] else args[1:]
         ctx.meta[SETTINGS_READER] = node_selection.read_settings
@@ -87,9 +91,6 @@ class RootGroup(AliasedGroup):
             return super().invoke(ctx)
         except PermissionError as error:
             message = f"{error.filename} belongs to another user: run this as that user (sudo)"
-            if str(error.filename).startswith(f"{locations.SYSTEM.state_dir}/"):
-                own = locations.personal().state_dir
-                message += f", or create a personal node with `mkdir -p {own}`"
             raise click.ClickException(message) from error
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -102,11 +103,11 @@ class RootGroup(AliasedGroup):
 
 
 @click.group(
+    "swarmd",
     cls=RootGroup,
     lazy_commands=_COMMANDS,
     suggestions={
-        **{name: f"swarmd {verb}" for name, verb in daily.SYNONYMS.items()},
-        **{name: f"swarmctl {name}" for name in ("node", "secret", "service", "stack", "ui")},
+        name: f"swarmctl {name}" for name in ("node", "secret", "service", "stack", "stats", "ui")
     },
     invoke_without_command=True,
     context_settings={"help_option_names": ["-h", "--help"]},

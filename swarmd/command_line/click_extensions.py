@@ -7,12 +7,12 @@ lazily imported commands.
 import importlib
 import itertools
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
-from swarmd.command_line import ignored_flags
+from swarmd.command_line import hints, ignored_flags
 from swarmd.command_line.masked_group import MaskedGroup
 from swarmd.system.stdio import guard_stdio
 
@@ -50,13 +50,6 @@ def option_group(title: str, *options: Callable[..., Any]) -> tuple[Callable[...
     return tuple(map(add_to_group, options))
 
 
-def closest_match(typed: str, candidates: Iterable[str]) -> list[str]:
-    """Return a list with the most similar candidate, or an empty list if none is similar."""
-    import difflib  # noqa: PLC0415 - deferred for startup time
-
-    return difflib.get_close_matches(typed, list(candidates), n=1)
-
-
 class SwarmCommand(click.Command):
     """A command that accepts `--detach=false` for boolean flags and has examples in its help."""
 
@@ -72,13 +65,16 @@ class SwarmCommand(click.Command):
         try:
             return super().parse_args(ctx, list(self._expand_switches(ctx, args)))
         except click.NoSuchOption as error:
+            if hint := hints.find_equivalent(f"{self.name}:{error.option_name}"):
+                message = f"No such option {error.option_name!r}. {hint}"
+                raise click.NoSuchOption(error.option_name, message, ctx=ctx) from None
             candidates = [
                 name
                 for param in self.get_params(ctx)
                 for name in param.opts
                 if name.startswith("--")
             ]
-            matches = closest_match(error.option_name, candidates)
+            matches = hints.guess(error.option_name, candidates)
             raise click.NoSuchOption(error.option_name, possibilities=matches, ctx=ctx) from None
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -172,7 +168,7 @@ class AliasedGroup(MaskedGroup):
     """A command group with aliases, lazy imports and suggestions for unknown commands.
 
     `lazy_commands` are imported on first use, because importing all commands would double the
-    startup time. `suggestions` maps command names from other tools to the equivalent command line.
+    startup time. `suggestions` maps the names of commands that are elsewhere to their command line.
     """
 
     command_class = SwarmCommand
@@ -255,7 +251,8 @@ class AliasedGroup(MaskedGroup):
     def _hint(self, ctx: click.Context, typed: str) -> str:
         if typed in self._suggestions:
             return f"Use `{self._suggestions[typed]}` instead."
-        candidates = self.list_commands(ctx)
-        matches = [name for name in candidates if name.startswith(typed)]
-        matches = matches or closest_match(typed, candidates)
+        if ctx.parent is None and (hint := hints.find_equivalent(typed, self.name or "")):
+            return hint
+        hidden = {name for name, lazy in self._lazy_commands.items() if not lazy.summary}
+        matches = hints.guess(typed, sorted({*self.list_commands(ctx)} - hidden))
         return f"Did you mean {matches[0]!r}?" if matches else f"See `{ctx.command_path} --help`."

@@ -71,7 +71,6 @@ _COMMANDS: Final = {
 _SERVICE_COMMANDS: Final = ("create", "inspect", "scale", "update")
 _SUGGESTIONS: Final = {
     **{name: f"swarmctl service {name}" for name in _SERVICE_COMMANDS},
-    **{name: f"swarmctl {verb}" for name, verb in daily.SYNONYMS.items()},
     "info": "swarmctl cluster inspect",
     "init": "swarmd start",
     "join": "swarmd join",
@@ -81,6 +80,7 @@ _SUGGESTIONS: Final = {
 
 
 @click.group(
+    "swarmctl",
     cls=AliasedGroup,
     lazy_commands=_COMMANDS,
     suggestions=_SUGGESTIONS,

@@ -54,4 +54,5 @@ def _describe(tx: ReadTx, resource: api.Resource, position: Position) -> Unfinis
         if nodes.is_rebooting(node):
             state = "paused" if nodes.is_paused(node) else "marked as rebooting"
         text += f", and left {name} {state}"
-    return UnfinishedRoll(position.id, abandoned_at, text, nodes.is_rebooting(node))
+    roll = UnfinishedRoll(position.id, abandoned_at, text, nodes.is_rebooting(node))
+    return roll._replace(command=f"{roll.command} --reboot") if roll.holds_node else roll

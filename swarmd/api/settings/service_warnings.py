@@ -41,6 +41,7 @@ _OWN_LABELS: Final = frozenset(
 def of_spec(spec: api.ServiceSpec) -> list[str]:
     """Return one message for each setting that is ignored or unsafe."""
     checks = [_labels, _options, _bind_addresses, _placement, _restart, _rollback, _container]
+    checks.append(_schedule)
     if images.is_host(spec.task.container.image):
         checks += [_host_process, _sandbox, _setup_variables]
     return [warning for check in checks for warning in check(spec)]
@@ -140,6 +141,18 @@ def _restart(spec: api.ServiceSpec) -> Iterator[str]:
             yield "restart delay, max attempts and window are ignored: the condition is none"
     elif policy.window.ByteSize() and not policy.max_attempts:
         yield "the restart window is ignored without a maximum number of attempts"
+
+
+def _schedule(spec: api.ServiceSpec) -> Iterator[str]:
+    schedule = spec.annotations.labels.get(options.OPTIONS["schedule"].label, "")
+    if not schedule or schedule.startswith(("@every", "TZ=", "CRON_TZ=")):
+        return
+    has_zone = any(item.startswith("TZ=") and "UTC" not in item for item in spec.task.container.env)
+    if has_zone and options.OPTIONS["schedule_timezone"].label not in spec.annotations.labels:
+        yield (
+            "TZ does not apply to the schedule, which is in UTC: set --schedule-timezone, or"
+            " schedule_timezone in a Compose file"
+        )
 
 
 def _rollback(spec: api.ServiceSpec) -> Iterator[str]:

@@ -22,6 +22,15 @@ _READ_BYTES: Final = 256 << 10
 _BROKEN_PIPE: Final = 128 + signal.SIGPIPE
 
 
+def has_user() -> bool:
+    """Return whether the input and output are a terminal that this process may take over."""
+    if os.environ.get("CI") or not (os.isatty(STDIN) and os.isatty(STDOUT)):
+        return False
+    with suppress(OSError):  # it is not the controlling terminal
+        return os.tcgetpgrp(STDIN) == os.getpgrp()  # a background job would be suspended
+    return True
+
+
 def terminal_size() -> TerminalSize:
     """Return the size of the local terminal, or the traditional size if there is none."""
     for descriptor in (STDOUT, STDIN, STDERR):

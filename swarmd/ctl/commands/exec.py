@@ -21,7 +21,7 @@ from swarmd.ctl.completion import complete_names
     context_settings={"allow_interspersed_args": False},
     examples="""
     swarmctl exec web nginx -t
-    swarmctl exec -it web.2 sh
+    swarmctl exec web.2 sh
     swarmctl exec -i db psql < dump.sql
     swarmctl exec --one-off web ./manage.py migrate
     """,
@@ -67,6 +67,8 @@ async def exec_command(
 
     NAME is a service, a replica or the ID of a task. For a service, the first running replica is
     used. The command has its user, variables, secrets, DNS and limits, and sets the exit status.
+
+    If the input and output are a terminal, the default is -it.
     """
     from swarmd.ctl.client import terminal  # noqa: PLC0415 - deferred for startup time
     from swarmd.rpc.exec_calls import start_command  # noqa: PLC0415
@@ -79,6 +81,8 @@ async def exec_command(
         raise click.UsageError("--node requires --one-off.")
     if detach and (one_off or interactive or tty):
         raise click.UsageError("--detach cannot be combined with --one-off, -i or -t.")
+    if not (detach or interactive or tty) and terminal.has_user():
+        interactive, tty = True, os.isatty(terminal.STDERR)  # a terminal would merge the streams
     if tty and interactive and not os.isatty(terminal.STDIN):
         raise click.UsageError("Standard input is not a terminal: use -i without -t.")
     request = ExecRequest(

@@ -15,6 +15,7 @@ from typing import Any, Final, Protocol
 import click
 
 from swarmd.api import times
+from swarmd.api.settings.options import OPTIONS
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.variables import Interpolated
 from swarmd.ctl.values import parse_bytes
@@ -385,6 +386,8 @@ class Fields:
     def _unknown_key_error(self, key: str, key_path: KeyPath) -> ComposeError:
         if key in self.unsupported:
             return ComposeError(f"{key} is not supported: {self.unsupported[key]}", key_path)
+        if key in OPTIONS and key_path[:1] == ("services",):
+            return ComposeError(f"{key} must be under the service's x-swarmd key", key_path)
         known = [*self.known, *self.ignored]
         matches = (
             difflib.get_close_matches(key, known, 1) if len(key) < _MAX_LISTED_KEYS * 4 else []

@@ -27,11 +27,3 @@ COMMANDS: Final = {
     "rm": _verb("daily.releases", "Stop and remove programs"),
     "explain": _verb("commands.explain", "Show what happened to a program, and why"),
 }
-SYNONYMS: Final = {
-    **dict.fromkeys(("ls", "list", "ps"), "status"),
-    **dict.fromkeys(("delete", "down", "remove"), "rm"),
-    "history": "explain",
-    "tail": "logs",
-    "up": "deploy",
-}
-"""The commands that users know from other process managers."""

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import shutil
 from collections.abc import Mapping, Sequence
@@ -21,6 +22,7 @@ from swarmd.text import is_unicode
 UNBUFFERED: Final = {"PYTHONUNBUFFERED": "1"}
 _MONITOR: Final = "2s"  # how long a start or restart waits to see that the program keeps running
 _MAX_VARIABLES: Final = 8
+_NAME: Final = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9_-]*[A-Za-z0-9])?")
 
 
 class _Annotations(TypedDict):
@@ -64,7 +66,13 @@ class NewProgram:
         self._keeps_path = False
         self._user = invoking_user()
         self._directory = _choose_directory(workdir)
-        for text in (name, self._directory, *command):
+        if not _NAME.fullmatch(name):
+            example = "-".join(_NAME.findall(name)) or "site"
+            raise InvalidArgumentError(
+                f"invalid name {name!a}: use letters and digits, with - and _ only between them,"
+                f" as in {example}"
+            )
+        for text in (self._directory, *command):
             if not is_unicode(text):
                 raise InvalidArgumentError(f"{text!a} is not UTF-8 text")
 
@@ -209,12 +217,12 @@ class NewProgram:
     def warn_about_link(self, spec: Spec) -> None:
         """Warn if the program stays in this release, although a link points to it."""
         real = release_links.resolve(Path(self._directory))
-        if spec["task"]["container"].get("dir") == str(real):
-            for link in release_links.find_links(real)[:1]:
-                warn_wrapped(
-                    f"{self.name} stays in {real}, even if {link} is switched to another release."
-                    f" To follow that link, repeat this with --workdir {shlex.quote(str(link))}"
-                )
+        is_fixed = spec["task"]["container"].get("dir") == str(real)
+        if is_fixed and (link := release_links.find_unnamed_link(real)):
+            warn_wrapped(
+                f"{self.name} stays in {real}, even if {link} is switched to another release."
+                f" To follow that link, repeat this with --workdir {shlex.quote(str(link))}"
+            )
 
 
 def _stored_command(spec: Spec) -> list[str]:

@@ -21,6 +21,7 @@ from swarmd.ctl.commands.service.flags.service_mode import set_mode
 from swarmd.ctl.commands.service.flags.service_spec import merge
 from swarmd.ctl.daily import new_program, shell_path
 from swarmd.ctl.daily.new_program import Spec
+from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped, warn_wrapped
 from swarmd.ctl.settings import Settings
 from swarmd.ctl.stacks import file_variables
@@ -29,7 +30,7 @@ from swarmd.errors import FailedPreconditionError
 
 _COMMON: Final = (
     *("--env", "--env-file", "--replicas", "--user", "--memory-limit"),
-    *("--health-cmd", "--health-http", "--schedule"),
+    *("--restart-memory", "--health-cmd", "--health-http", "--schedule"),
 )
 _HELP_GROUP: Final = "Options for a command (more in `swarmctl service create --help`)"
 _HELP: Final = {
@@ -37,6 +38,7 @@ _HELP: Final = {
     "env_file": "Read variables from a .env file. Repeat the command after you change the file",
     "user": "User to run as (default: you, or the user who ran sudo)",
 }
+_MAX_LISTED: Final = 8
 _FROM_ARGUMENTS: Final = ("name", "image", "command", "entrypoint", "args")
 _Mount: Final = api.Mount.Type
 _MOUNT_TYPES: Final = {"bind": _Mount.BIND, "volume": _Mount.VOLUME, "tmpfs": _Mount.TMPFS}
@@ -128,6 +130,12 @@ class StartFlags:
         earlier = set(own_labels.pop(labels.ENV_FILE_NAMES, "").split(",")) - {""}
         from_files = earlier if self._from_files is None else set(self._from_files)
         defaults = {**new_program.UNBUFFERED, "PATH": new_program.literal(shell_path.read())}
+        if removed := sorted(earlier - from_files - self._variables.keys()):
+            warn_wrapped(
+                f"this removes {words.listed(removed, _MAX_LISTED)}, because --env-file replaces"
+                " the variables of earlier files. To add a file, pass both: --env-file OLD"
+                " --env-file NEW"
+            )
         for name in earlier - from_files:
             variables.pop(name, None)
             if defaults.get(name):

@@ -154,13 +154,14 @@ class TextPrinter:
         """Print a message. Raise BrokenPipeError if the reader has closed the stream."""
         out = (sys.stderr if message.stream == _STDERR else sys.stdout).buffer
         task_id = message.context.task_id
+        prefix = await self._prefixes.format(message)  # another stream may print meanwhile
         if out is not self._stream:
             self.flush()
             self._stream = out
         if any(other != task_id for other in self._partial_lines.values()):
             self.close()  # both streams, because they usually share a terminal or a file
         if self._partial_lines.pop(out, None) is None:
-            out.write(await self._prefixes.format(message))
+            out.write(prefix)
         out.write(message.data)
         if not message.data.endswith(b"\n"):
             self._partial_lines[out] = task_id

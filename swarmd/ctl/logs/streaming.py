@@ -24,7 +24,7 @@ from swarmd.ctl.logs.buffering import suggest_unbuffered
 from swarmd.ctl.logs.order import Trim, in_order
 from swarmd.ctl.logs.printers import JsonPrinter, TextPrinter, create_printer
 from swarmd.ctl.logs.resume import LogPositions
-from swarmd.ctl.logs.sources import find_sources
+from swarmd.ctl.logs.sources import Sources, find_sources
 from swarmd.ctl.logs.tails import ReplicaTails
 from swarmd.ctl.logs.times import parse_time
 from swarmd.errors import ExitStatus
@@ -87,29 +87,34 @@ async def show_logs(
     """Print logs and return the exit status. Each name is looked up in `kinds`, in order."""
     import asyncio  # noqa: PLC0415 - deferred for startup time
 
+    from swarmd.concurrency import first_of  # noqa: PLC0415
+
     sources = await find_sources(control, kinds, names)
     services, tasks = sources.services, sources.tasks
     task_ids = [*(task.id for task in tasks), *sources.removed]
+    is_daily = "program" in kinds
+    awaits_new = is_daily and flags["follow"] and not flags["until"]
     if not (services or task_ids):
         click.echo("no programs yet", err=True)
-        return 0
+        if not awaits_new:
+            return 0
     selector = api.LogSelector(service_ids=services, task_ids=task_ids)
     request = api.SubscribeLogsRequest(selector=selector, options=subscription_options(flags))
     request.options.follow &= bool(services or tasks)  # removed tasks write nothing more
     if request.options.follow:
         await _warn_about_down_nodes(control, list(services), tasks)
-    is_daily = "program" in kinds
-    trim: Trim = iter
-    if is_daily and request.options.tail < _NO_LINES and not sources.has_task_ids:
-        of_services = await list_tasks(control, service_ids=list(services)) if services else []
-        trim = ReplicaTails(int(flags["tail"]), [*tasks, *of_services])
+    has_tail = is_daily and request.options.tail < _NO_LINES and not sources.has_task_ids
+    trim = await _trim_replicas(control, sources, int(flags["tail"])) if has_tail else iter
     is_whole = not (flags["since"] or flags["until"] or flags["streams"])
     explains = is_whole and flags["output_format"] == "text" and (is_daily or sys.stderr.isatty())
     if explains and request.options.follow:
         await suggest_unbuffered(control, services)
     printer = create_printer(control, services, flags)
+    streams = [_print_logs(control, request, printer, trim)] if services or task_ids else []
+    if awaits_new:
+        streams.append(_print_new(control, names, request, printer))
     try:
-        printed = await _print_logs(control, request, printer, trim)
+        printed = await first_of(*streams)
     except asyncio.CancelledError:  # Ctrl+C is the usual way to stop --follow
         return ExitStatus.INTERRUPTED
     finally:
@@ -124,11 +129,40 @@ async def show_logs(
     return 0
 
 
+async def _trim_replicas(control: Control, sources: Sources, count: int) -> Trim:
+    service_ids = list(sources.services)
+    of_services = await list_tasks(control, service_ids=service_ids) if service_ids else []
+    return ReplicaTails(count, [*sources.tasks, *of_services])
+
+
+async def _print_new(
+    control: Control,
+    names: Sequence[str],
+    first: api.SubscribeLogsRequest,
+    printer: TextPrinter | JsonPrinter,
+) -> bool:
+    """Print all lines of the services that are created later, in one more subscription."""
+    from swarmd.ctl.logs import new_services  # noqa: PLC0415 - loads gRPC
+
+    options = api.LogSubscriptionOptions(follow=True, streams=first.options.streams)
+    positions = LogPositions(options, time.time_ns())
+
+    async def show(service_ids: set[str]) -> None:
+        positions.rewind(options)
+        selector = api.LogSelector(service_ids=service_ids)
+        request = api.SubscribeLogsRequest(selector=selector, options=options)
+        await _print_logs(control, request, printer, iter, positions)
+
+    await new_services.follow(control, names, first.selector.service_ids, show)
+    return True
+
+
 async def _print_logs(
     control: Control,
     request: api.SubscribeLogsRequest,
     printer: TextPrinter | JsonPrinter,
     trim: Trim,
+    positions: LogPositions | None = None,
 ) -> bool:
     """Print the available lines before raising any error. Return whether there were any."""
     from grpc import StatusCode, aio  # noqa: PLC0415 - deferred for startup time
@@ -136,7 +170,7 @@ async def _print_logs(
     follow, (_, until) = request.options.follow, task_logs.time_range(request.options)
     is_limited = follow and until < math.inf
     resumes = follow and bool(control.settings.hosts)
-    positions = LogPositions(request.options, time.time_ns()) if resumes else None
+    positions = positions or (LogPositions(request.options, time.time_ns()) if resumes else None)
     printed = False
     while True:
         timeout = max(0, until - time.time()) + _DELIVERY_SECONDS if is_limited else None
@@ -154,7 +188,7 @@ async def _print_logs(
         except aio.AioRpcError as error:
             if is_limited and error.code() is StatusCode.DEADLINE_EXCEEDED:
                 return printed
-            if positions is None:
+            if not (resumes and positions):
                 raise
             printer.flush()
             await wait_for_manager(control, error)

@@ -40,7 +40,7 @@ from swarmd.ctl.client.resolve import display_name, list_all, list_named, list_s
 from swarmd.ctl.compose.objects import LOCAL_NETWORKS
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.stacks import local_images
+from swarmd.ctl.stacks import local_engine, local_images
 from swarmd.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -114,9 +114,23 @@ async def check_external(control: Control, stack: Stack) -> None:
     for kind, names in stack.external.items():
         fetch = secret_versions.latest_versions if kind in PAYLOAD_KINDS else list_named
         if missing := set(names) - set(await fetch(control, kind, names)):
+            if kind == "network":
+                await _refuse_local_networks(missing)
             problems.append(f"external {kind} not found: {', '.join(sorted(missing))}")
     if problems:
         raise InvalidArgumentError(f"{'; '.join(problems)}; create it first")
+
+
+async def _refuse_local_networks(names: set[str]) -> None:
+    local = await asyncio.to_thread(
+        local_engine.query, lambda client: {item["Name"] for item in client.networks()}
+    )
+    for name in sorted(names & local):
+        raise InvalidArgumentError(
+            f"external network {name} belongs to this host's Docker Engine, and a stack cannot use"
+            " such a network: publish a port instead, or create a network with another name with"
+            " `swarmctl network create`"
+        )
 
 
 async def _create_networks(control: Control, stack: Stack, report: Reporter) -> None:

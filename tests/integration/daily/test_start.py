@@ -211,6 +211,22 @@ def test_env_file_has_the_dotenv_syntax_and_stays_hidden(node, shell, tmp_path):
     assert "hunter2" not in seen
 
 
+def test_another_env_file_names_the_variables_that_it_removes(node, shell, tmp_path):
+    (tmp_path / ".env").write_text("KEY=1")
+    (tmp_path / "mail.env").write_text("HOST=2")
+    shell.run("start app --env-file .env -- sleep 1d")
+    output = " ".join(shell.run("start app --env-file mail.env -- sleep 1d").split())
+    assert re.search("removes KEY, .* pass both", output)
+    assert "Warning" not in shell.run("start app --env-file .env --env-file mail.env -- sleep 1d")
+    assert variables(node, "KEY", "HOST") == ["1", "2"]
+
+
+def test_schedule_warns_that_tz_does_not_apply(shell):
+    line = "start app --schedule @daily --env TZ=Asia/Tokyo {} -- true"
+    assert "TZ does not apply to the schedule" in shell.run(line.format(""))
+    assert "Warning" not in shell.run(line.format("--schedule-timezone Asia/Tokyo"))
+
+
 def test_repeated_flags_replace_their_lists(node, shell):
     flags = "--ulimit nofile=99 --constraint node.role==manager --label a=b --min-uptime 1s"
     node.ctl("start", "app", *flags.split(), "--", "sleep", "1d")
@@ -278,6 +294,7 @@ def test_operator_cannot_read_the_variables(node, shell):
         ("start app --image redis -- true", 2, "--image does not apply"),
         ("start app --label a=b -- true", 2, "--label applies to the node"),
         ("start app --replicas 2 -d '' -- true", 2, "an empty path cannot be a directory"),
+        ("start example.com -- true", 1, "as in example-com"),
         ("start app -- A=1 true", 1, "--env NAME=VALUE"),
     ],
 )

@@ -5,7 +5,7 @@ import errno
 import pytest
 from click.testing import CliRunner
 
-from swarmd import __version__, locations
+from swarmd import __version__
 from swarmd.cli.main import main
 from swarmd.cli.node_report import NodeReport
 
@@ -55,9 +55,9 @@ def test_permission_error_suggests_another_user(command: str, monkeypatch: pytes
     assert "Error: /srv/node.json belongs to another user: run this as" in invoke(command)
 
 
-def test_permission_error_of_the_system_node_suggests_a_personal_one(monkeypatch):
+def test_permission_error_of_the_system_node_does_not_suggest_a_personal_one(monkeypatch):
     def deny(_: object) -> None:
         raise PermissionError(errno.EACCES, "Permission denied", "/var/lib/swarmd/run/node.json")
 
     monkeypatch.setattr(NodeReport, "read", deny)
-    assert f"mkdir -p {locations.personal().state_dir}" in " ".join(invoke("start").split())
+    assert invoke("status").endswith("run this as that user (sudo)\n")

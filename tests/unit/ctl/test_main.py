@@ -91,7 +91,7 @@ def test_zsh_completion_runs_compinit():
         (["service", "create", "--relpicas", "3"], "Did you mean '--replicas'?"),
         (["up"], "Use `swarmctl deploy` instead."),
         (["ls"], "Use `swarmctl status` instead."),
-        (["node", "stop", "vm"], "See `main node --help`."),
+        (["node", "stop", "vm"], "See `swarmctl node --help`."),
     ],
 )
 def test_unknown_command_or_flag_gets_suggestion(args: list[str], hint: str):

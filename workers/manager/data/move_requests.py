@@ -148,6 +148,6 @@ def _require_source(tx: ReadTx, record: ReplicaData) -> str:
     if node is None or not nodes.is_ready(node):
         problem = f"the node with the data of {record.id} is not available"
         problem = problem if node_id else f"{record.id} has no data yet"
-        raise FailedPreconditionError(f"{problem}; {data_homes.remedy(record)}")
+        raise FailedPreconditionError(f"{problem}; {data_homes.remedy(tx, record)}")
     _refuse(data_targets.why_unsupported(node))
     return node_id

@@ -54,15 +54,17 @@ def conflict(tx: ReadTx, record: ReplicaData, node_id: str) -> str:
         )
     if data_records.has_newer_copy(record):
         return TaskCondition.DATA_WAIT.text(
-            f"is outdated on {record.home.hostname}", remedy(record)
+            f"is outdated on {record.home.hostname}", remedy(tx, record)
         )
     if node_id and not _lacks_data(tx, record, node_id):
         return ""
     copies = data_records.candidates(record) or (() if node_id else record.copies)
     if hosts := " or ".join(sorted(copy.hostname for copy in copies)):
-        return TaskCondition.DATA_WAIT.text(f"may be on {hosts}", remedy(record))
+        return TaskCondition.DATA_WAIT.text(f"may be on {hosts}", remedy(tx, record))
     if record.home.stamp.filled:
-        return TaskCondition.DATA_WAIT.text(f"is missing on {record.home.hostname}", remedy(record))
+        return TaskCondition.DATA_WAIT.text(
+            f"is missing on {record.home.hostname}", remedy(tx, record)
+        )
     return ""
 
 
@@ -126,15 +128,19 @@ def describe_wait(tx: ReadTx, replica: str, hostname: str, reason: str) -> str:
     elif nodes.is_ready(node):
         advice = f"to move its data: swarmctl data move {replica} NODE"
     elif node is None or (nodes.is_down(node) and not nodes.announced_shutdown(node)):
-        advice = remedy(record)
+        advice = remedy(tx, record)
     else:
         advice = "it starts when the node is back; see `swarmctl data move --help` if it is gone"
     return f"{record.home.hostname} ({reason}); {advice}"
 
 
-def remedy(record: ReplicaData, node: str = "NODE") -> str:
+def remedy(tx: ReadTx, record: ReplicaData, node: str = "NODE") -> str:
     """Name the newest copy apart from the home, and the commands that end the replica's wait."""
-    others = [c for c in record.copies if c.node_id != record.home.node_id and not c.missing]
+    others = [
+        copy
+        for copy in record.copies
+        if copy.node_id != record.home.node_id and not copy.missing and tx.nodes.get(copy.node_id)
+    ]
     if not others:
         return replica_data.advice(record.id, node)
     usable = [copy for copy in others if not data_records.is_stale(record, copy)]
@@ -153,7 +159,9 @@ def explain_refusal(tx: ReadTx, task: api.Task) -> None:
     if problem := TaskCondition.DATA_WAIT.detail(task.status):
         replica, host = replica_data.used_by(task), data_records.copy_on(tx, task.node_id).hostname
         record = tx.data.get(replica) or ReplicaData()
-        text = remedy(record, host) if record.home.node_id else replica_data.advice(replica, host)
+        text = (
+            remedy(tx, record, host) if record.home.node_id else replica_data.advice(replica, host)
+        )
         problem = f"{problem.removesuffix(f' on {host}')} on {host}"
         TaskCondition.DATA_WAIT.write(task.status, problem, text)
 

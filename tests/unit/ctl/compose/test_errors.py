@@ -12,6 +12,7 @@ from tests.support.compose import make_context, project, service_error, stack_er
     [
         ("imagee: x", "3: services.web: unknown key 'imagee'; did you mean 'image'?"),
         ("deploy: {replica: 1}", "services.web.deploy: unknown key 'replica'; did you mean 'repl"),
+        ("schedule: '@daily'", "services.web: schedule must be under the service's x-swarmd key"),
         ("logging: {zzz: 1}", "services.web.logging: unknown key 'zzz'; valid keys: driver, opt"),
         ("ports: 80", "services.web.ports: must be a list, not 80"),
         ("ports: ['80:x']", "services.web.ports[0]: '80:x' is not [[IP:]HOST:]CONTAINER[/PROTOC"),

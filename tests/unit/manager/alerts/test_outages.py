@@ -212,7 +212,7 @@ async def test_roll_names_the_node_that_it_holds(cluster):
     await add(cluster.store, node, roll("", node_id=node.id))
     found = abandoned_rolls.find(cluster.store.view())
     assert found.description == "a roll has stopped after 1 node, and left web2 paused"
-    assert found.holds_node
+    assert (found.holds_node, found.command) == (True, "swarmctl node roll --reboot")
 
 
 async def test_manager_that_stays_out_of_the_quorum_is_degraded(cluster):

@@ -39,6 +39,15 @@ async def test_only_a_later_generation_of_the_same_data_stops_the_replica(cluste
         await begin(cluster, "b", DataMove.NO_COPY)
 
 
+async def test_copy_on_a_removed_node_is_not_offered(cluster, db):
+    await report(cluster, "c", generation=4)
+    for node_id in "cb":
+        await cluster.delete(cluster.node(node_id))
+    await cluster.advance(60)
+    error = await pending_error(cluster, db)
+    assert ("--empty" in error, "on c" in error) == (True, False), error
+
+
 @pytest.mark.parametrize(
     ("stamp", "expected"),
     [

@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from swarmd.system import proc_stat
 from workers.agent.executors.supervisor.cgroup import members_of
 from workers.agent.executors.supervisor.leftovers import oldest_orphan
 from workers.agent.executors.supervisor.messages import ProgramStatus
@@ -20,6 +21,12 @@ _SHELL: Final = "/bin/sh"
 
 def exists(pid: int) -> bool:
     return os.path.exists(f"/proc/{pid}")  # noqa: PTH110 - never raises
+
+
+def is_suspended(pid: int) -> bool:
+    with contextlib.suppress(OSError):
+        return proc_stat.read(pid)[proc_stat.STATE] == b"T"
+    return False
 
 
 def find(status: ProgramStatus, *, sandbox: bool) -> int:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from workers.agent.executors.supervisor.leftovers import oldest_orphan, orphans
+from workers.agent.executors.supervisor.main_process import is_suspended
 from workers.agent.executors.supervisor.plugin.process_scanner import ProcessScanner
 from workers.agent.executors.supervisor.plugin.run_steps import KILL_TIMEOUT, Event, Phase
 from workers.agent.executors.supervisor.plugin.spared import Spared
@@ -137,6 +138,7 @@ class Descendants:
             unsignalled = (set(pids) if as_group else orphans(pids)) - watch.signalled
             watch.signalled |= unsignalled
             _send_signal(unsignalled, process.settings.stop_signal)
+            _send_signal(set(filter(is_suspended, unsignalled)), signal.SIGCONT)
             # Most exit at once, and a restart is waiting for that.
             watch.due = now + min(max(now - watch.began, _KILL_POLL_SECONDS), _STOP_POLL_SECONDS)
         elif pids is not None:

@@ -383,7 +383,10 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         if self.run.reaped_pid:
             self._follow_children()  # The owner signals those that remain.
         else:
+            is_suspended = main_process.is_suspended(self.pid)
             self._send(self.settings.stop_signal, to_group=self.settings.stop_as_group)
+            if is_suspended:  # Otherwise, it could not run its handler.
+                self._send(signal.SIGCONT, to_group=True)
 
     def _follow_children(self) -> None:
         if not self.owner.watch_descendants(self):

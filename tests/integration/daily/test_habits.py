@@ -1,0 +1,81 @@
+"""`logs -f`, `exec` and `stop` behave as in PM2, Compose and systemd."""
+
+import os
+import signal
+
+import pytest
+
+from tests.support.cluster import RealNode
+from tests.support.shell import Shell
+
+COMPOSE = "services: {{{}: {{image: host, network_mode: host, command: sh -c '{}'}}}}"
+START = "start {0} --detach -- sh -c 'echo {0} speaks; exec sleep 1d'"
+
+
+@pytest.fixture(scope="module")
+def node():
+    with RealNode("--engine-addr=supervisor://") as node:
+        node.start()
+        yield node
+
+
+@pytest.fixture
+def shell(node, tmp_path):
+    yield Shell(node, tmp_path)
+    if names := node.ctl("service", "ls", "-q").stdout.split():
+        node.ctl("service", "rm", *names)
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_follow_shows_each_line_of_later_programs_once(shell, exists):
+    first = "no programs yet"
+    if exists:
+        shell.run(START.format("zero"))
+        first = "zero speaks"
+    with shell.popen("logs --follow --raw all") as logs:
+        try:
+            assert logs.stdout.readline() == f"{first}\n"
+            for name in ("one", "two", "three"):
+                shell.run(START.format(name))
+                assert logs.stdout.readline() == f"{name} speaks\n"
+        finally:
+            logs.send_signal(signal.SIGINT)
+        assert logs.stdout.read() == ""
+
+
+def test_follow_of_a_stack_shows_only_its_later_programs(shell):
+    for name in ("web", "mail"):
+        text = COMPOSE.format(name, f"echo {name} speaks; exec sleep 1d")
+        (shell.directory / f"{name}.yml").write_text(text)
+    shell.run("deploy --detach --name shop web.yml")
+    with shell.popen("logs --follow --raw shop") as logs:
+        try:
+            assert logs.stdout.readline() == "web speaks\n"
+            shell.run(START.format("other").replace("--detach", ""))
+            shell.run("deploy --detach --name shop web.yml mail.yml")
+            assert logs.stdout.readline() == "mail speaks\n"
+        finally:
+            logs.send_signal(signal.SIGINT)
+
+
+def test_exec_is_interactive_only_for_a_person(shell):
+    shell.run("start app -- sleep 1d")
+    read = "head -n 1 | tr a-z A-Z"
+    for flag, command, variables, expected in [
+        ("", read, {}, "tty=0 TYPED"),
+        ("-i", read, {}, "tty=1 TYPED"),
+        ("-t", "true", {}, "tty=0"),
+        ("", read, {"CI": "1"}, "tty=1"),
+    ]:
+        line = f"exec {flag} app sh -c 'test -t 0; echo tty=$?; {command}'"
+        screen, _ = shell.screen(line, "typed", **variables)
+        assert " ".join(screen.replace("typed", "").split()) == expected
+    assert shell.screen("exec app tty") == ("not a tty\n", 1)
+
+
+def test_suspended_program_runs_its_stop_handler(node, shell):
+    shell.run("""start app -- sh -c 'trap "touch handled; exit" TERM; sleep 1d & wait'""")
+    (pid,) = node.settled().values()
+    os.killpg(pid, signal.SIGSTOP)
+    shell.run("stop app")
+    assert (shell.directory / "handled").exists()
