@@ -20,8 +20,8 @@ ENV_FILE_NAMES: Final = "swarmd.env-file-names"
 FILES_NODE: Final = "swarmd.files-node"
 """On a service: the ID of the node on which its first deployment found its bind mounts."""
 
-RELEASE_DIRECTORY: Final = "swarmd.release-directory"
-"""On a container spec that names a release link: the project's real directory when deployed."""
+RELEASE_LINK: Final = "swarmd.release-link"
+"""On a container spec that names a release link: that link's target and time when deployed."""
 
 IMAGE_ID: Final = "swarmd.image-id"
 """On a service: the ID of the local build that it runs."""

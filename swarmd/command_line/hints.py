@@ -14,7 +14,7 @@ _EQUIVALENTS: Final = {
     "up daemon-reload": "Use `{program} deploy` instead.",
     "reload try-restart reload-or-restart": "Use `{program} restart NAME` instead.",
     "scale": "Use `swarmctl service scale NAME=REPLICAS` instead.",
-    "cat env": "Use `swarmctl service inspect NAME` instead.",
+    "cat env inspect": "Use `swarmctl service inspect NAME` instead.",
     "kill": "Use `{program} stop NAME` instead, or `swarmctl service signal` for a signal.",
     "sendSignal": "Use `swarmctl service signal SIGNAL NAME` instead.",
     "enable reset-failed": "Use `{program} start NAME`, which lasts through a reboot.",
@@ -35,6 +35,9 @@ _EQUIVALENTS: Final = {
     "start:--update-env restart:--update-env": "Repeat `start NAME --env-file FILE -- COMMAND`.",
     "logs:--err logs:--out": "Use --stream stderr or --stream stdout instead.",
     "logs:--nostream logs:--no-pager status:--no-pager": "It is not needed.",
+    "deploy:-f deploy:--file": "Name the files without a flag.",
+    "deploy:--remove-orphans": "Use --prune instead.",
+    "exec:-T": "Use -i instead, which allocates no terminal.",
     "logs:-u logs:--unit": "Name the program without a flag.",
 }
 """The hint for each command, and for each flag as COMMAND:FLAG."""

@@ -29,7 +29,6 @@ from swarmd.supervisor_endpoint.cluster import Cluster
 from swarmd.supervisor_endpoint.confinement import Confinement
 from swarmd.supervisor_endpoint.daemon import Daemon
 from swarmd.supervisor_endpoint.interface import Interface
-from swarmd.system import trusted_paths
 from swarmd.system.endpoint_variables import ENDPOINT_VARIABLE
 from swarmd.system.notify import notify
 from swarmd.system.process_rights import ChildError
@@ -159,11 +158,7 @@ def _make_directories(settings: EndpointSettings) -> None:
         log_files.make_default_directory(settings)
     owner = find_user(settings.owner)
     for file in (settings.daemon["pidfile"], *(item.get("file", "") for item in settings.servers)):
-        with contextlib.suppress(OSError):
-            path, exists = trusted_paths.look_up(str(Path(settings.directory, file).parent))
-            if path.startswith("/run/") and not exists:
-                with trusted_paths.open_directory(path, create=True) as directory:
-                    os.fchown(directory, owner.uid, owner.gid)
+        unit_settings.make_in_run(str(Path(settings.directory, file).parent), owner)
 
 
 def _open_log(options: Any) -> None:

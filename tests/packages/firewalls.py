@@ -50,6 +50,7 @@ def test_rules_open_published_ports_and_names(cloud, servers, name, source):
 
 def test_blocked_overlay_traffic_is_a_problem_and_an_alert(servers):
     manager, worker = servers
+    manager.check("swarmctl cluster update --alert-webhook http://127.0.0.1:9/")
     worker.check("""
         nft 'add table inet block; add chain inet block in { type filter hook input priority 0; }'
         nft add rule inet block in udp dport 4789 drop

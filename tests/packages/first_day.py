@@ -132,6 +132,10 @@ def test_pipx(cloud, server):
     check_responses(server)
     assert "swarmd.service is enabled" in log_in(server, "swarmd doctor || true")
 
+    doctor = log_in(server, "rm .config/systemd/user/swarmd.service; swarmd doctor || true")
+    assert ("swarmd.service is missing" in doctor, "crontab" in doctor) == (True, False)
+    assert "is missing, so" not in log_in(server, "swarmd start; swarmd doctor || true")
+
     log_in(server, "swarmd stop --tasks")
     log_in(server, UNIT.format("is-active"), 3)
     log_in(server, "swarmd start; swarmd restart")

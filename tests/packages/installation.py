@@ -62,6 +62,11 @@ def test_package(cloud, server):
 
 def test_bundle(cloud, server):
     server.check(f"cd /root; {INSTALL_BUNDLE}")
+    units = "/etc/systemd/system/swarmd"
+    server.check(f"echo '# mine' >>{units}.service; rm {units}-resume.service")
+    assert f"{units}-resume.service is missing" in server.run("swarmd doctor")[1]
+    server.check(f"cd /root/swarmd-*/; deploy/install; grep mine {units}.service")
+    assert "is missing, so" not in server.run("swarmd doctor")[1]
     check_start_and_removal(cloud, server, f"cd /root/swarmd-*/; {REMOVE}")
 
 

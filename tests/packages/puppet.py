@@ -12,9 +12,9 @@ from tests.packages.supervisor_site import MOVE, PROGRAM, SETTLED
 
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.usefixtures("stop_after_a_failure")]
 MANIFEST = """
-systemd::dropin_file { 'restart.conf':
+systemd::dropin_file { 'site.conf':
   unit    => 'supervisor.service',
-  content => "[Service]\\nRestartSec=5\\n",
+  content => "[Service]\\nEnvironment=RELEASE=1\\nRuntimeDirectory=site\\n",
 }
 """
 PUPPET = "puppet apply /srv/site.pp; systemctl daemon-reload"
@@ -39,7 +39,7 @@ def server(cloud):
     (server.tree / "srv/program").write_text(PROGRAM)
     section = "[program:web]\ncommand=sh /srv/program 0\n"
     (server.tree / "etc/supervisor/conf.d/site.conf").write_text(section)
-    server.check(f"supervisorctl update; {SETTLED}; swarmd start; {MOVE}")
+    server.check(f"{PUPPET}; systemctl restart supervisor; {SETTLED}; swarmd start; {MOVE}")
     return server
 
 
@@ -89,6 +89,34 @@ def test_no_command_succeeds_while_supervisord_runs_the_programs(server):
             assert (status, DROP_IN in output) == (1, True), output
     assert runner(server) == "supervisor"
     follow_status(server)
+
+
+def test_repair_keeps_the_variables_and_states_that_supervisord_had(server):
+    sections = "".join(
+        f"[program:{name}]\ncommand=busybox sleep {number}d\nautostart={autostart}\n"
+        for number, (name, autostart) in enumerate([("a", True), ("b", True), ("c", False)], 1)
+    )
+    (file := server.tree / "etc/supervisor/conf.d/more.conf").write_text(sections)
+    server.check(f"""
+        supervisorctl update; {SETTLED}; supervisorctl stop b
+        sed -i 's/RELEASE=1/RELEASE=2/' /srv/site.pp; {PUPPET}; systemctl restart supervisor
+        {SETTLED}; supervisorctl stop a; supervisorctl start c; : >/srv/events
+        {MOVE}
+    """)
+    assert (runner(server), server.check("cat /srv/events")) == ("swarmd", "stop web\nstart web 2")
+    assert sorted(server.check("pgrep -a busybox | grep -o '.d$'").split()) == ["2d", "3d"]
+    file.unlink()
+    server.check("supervisorctl update")
+
+
+def test_repair_of_a_stopped_unit_starts_nothing(server):
+    server.check(f"""
+        sed -i s,/var/run/supervisord.pid,/run/site/pid, /etc/supervisor/supervisord.conf
+        systemctl restart supervisor; {MOVE}
+        systemctl stop supervisor; {PUPPET}; test ! -e /run/site; {MOVE}
+    """)
+    assert server.check(f"test -e {DROP_IN}; {PIDS}; systemctl start supervisor") == ""
+    assert runner(server) == "swarmd"
 
 
 def test_purge_before_a_reboot(cloud, server):

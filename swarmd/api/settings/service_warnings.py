@@ -30,7 +30,7 @@ _OWN_LABELS: Final = frozenset(
         labels.STARTED_BY,
         labels.ENV_FILE_NAMES,
         labels.FILES_NODE,
-        labels.RELEASE_DIRECTORY,
+        labels.RELEASE_LINK,
         labels.IMAGE_ID,
         labels.IMAGE_TAG,
         labels.REPLACED_IMAGES,

@@ -87,13 +87,15 @@ class NewProgram:
             return self._default_spec(node_id)
         user, _, directory = self.current.started_by.partition(":")
         spec: Spec = json.loads(self.current.spec_json)
-        places = filter(None, (directory, spec["task"]["container"].get("dir")))
-        is_here = os.path.realpath(self._directory) in map(os.path.realpath, places)
+        stored = spec["task"]["container"].get("dir", "")
+        is_here = _is_same(directory, self._directory) or _is_same(stored, self._directory)
         if user != self._user or not is_here:
             raise AlreadyExistsError(
                 f"{self.name} already exists, and was started by {user} in {directory}: repeat"
                 f" this there, choose another name, or remove it with `swarmd rm {self.name}`"
             )
+        if not release_links.has_link(Path(self._directory)) and _is_same(stored, self._directory):
+            self._directory = stored  # a relative command keeps leading through the link
         self._old_path = read_variables(spec).get("PATH")
         return spec
 
@@ -215,13 +217,18 @@ class NewProgram:
             echo_wrapped(note, "Note: ", err=True)
 
     def warn_about_link(self, spec: Spec) -> None:
-        """Warn if the program stays in this release, although a link points to it."""
+        """Warn if the directory or the executable stays in this release when its link moves."""
         real = release_links.resolve(Path(self._directory))
-        is_fixed = spec["task"]["container"].get("dir") == str(real)
-        if is_fixed and (link := release_links.find_unnamed_link(real)):
+        directory, executable = spec["task"]["container"].get("dir"), Path(_stored_command(spec)[0])
+        if directory == str(real) and (link := release_links.find_unnamed_link(real)):
             warn_wrapped(
                 f"{self.name} stays in {real}, even if {link} is switched to another release."
                 f" To follow that link, repeat this with --workdir {shlex.quote(str(link))}"
+            )
+        elif directory and Path(directory).is_symlink() and executable.is_relative_to(real):
+            warn_wrapped(
+                f"{self.name} keeps running {executable}, even if {directory} is switched to"
+                f" another release. To follow that link, write ./{executable.relative_to(real)}"
             )
 
 
@@ -255,9 +262,12 @@ def _choose_directory(workdir: str) -> str:
     """Return the current directory, by the name that --workdir or the shell has for it."""
     if warning := release_links.describe_stale_shell():
         warn_wrapped(warning)
-    directory = release_links.working_directory()
-    is_same = workdir.startswith("/") and os.path.realpath(workdir) == os.path.realpath(directory)
-    return workdir if is_same else str(directory)
+    directory = str(release_links.working_directory())
+    return workdir if _is_same(workdir, directory) else directory
+
+
+def _is_same(path: str, directory: str) -> bool:
+    return path.startswith("/") and os.path.realpath(path) == os.path.realpath(directory)
 
 
 def _describe_missing(name: str) -> str:

@@ -110,7 +110,10 @@ async def show_logs(
     if explains and request.options.follow:
         await suggest_unbuffered(control, services)
     printer = create_printer(control, services, flags)
-    streams = [_print_logs(control, request, printer, trim)] if services or task_ids else []
+    resumes = request.options.follow and (is_daily or control.settings.hosts)
+    positions = LogPositions(request.options, time.time_ns()) if resumes else None
+    has_sources = services or task_ids
+    streams = [_print_logs(control, request, printer, trim, positions)] if has_sources else []
     if awaits_new:
         streams.append(_print_new(control, names, request, printer))
     try:
@@ -162,15 +165,16 @@ async def _print_logs(
     request: api.SubscribeLogsRequest,
     printer: TextPrinter | JsonPrinter,
     trim: Trim,
-    positions: LogPositions | None = None,
+    positions: LogPositions | None,
 ) -> bool:
-    """Print the available lines before raising any error. Return whether there were any."""
+    """Print the available lines before raising any error. Return whether there were any.
+
+    With `positions`, continue after a restart of the manager.
+    """
     from grpc import StatusCode, aio  # noqa: PLC0415 - deferred for startup time
 
     follow, (_, until) = request.options.follow, task_logs.time_range(request.options)
     is_limited = follow and until < math.inf
-    resumes = follow and bool(control.settings.hosts)
-    positions = positions or (LogPositions(request.options, time.time_ns()) if resumes else None)
     printed = False
     while True:
         timeout = max(0, until - time.time()) + _DELIVERY_SECONDS if is_limited else None
@@ -188,7 +192,7 @@ async def _print_logs(
         except aio.AioRpcError as error:
             if is_limited and error.code() is StatusCode.DEADLINE_EXCEEDED:
                 return printed
-            if not (resumes and positions):
+            if positions is None:
                 raise
             printer.flush()
             await wait_for_manager(control, error)

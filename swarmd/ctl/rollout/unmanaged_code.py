@@ -13,7 +13,7 @@ from swarmd.ctl.output import words
 
 def describe_rollback(restored: Iterable[api.Service]) -> str:
     """Return what a rollback has not restored, or ""."""
-    if not (own := list(filter(_runs_own_code, restored))):
+    if not (own := [item for item in restored if _runs_own_code(item) and not _has_moved(item)]):
         return ""
     text = (
         f"This restored the settings of {words.listed([name_of(item) for item in own])}, not the"
@@ -36,6 +36,11 @@ def _runs_own_code(service: api.Service) -> bool:
         return any(f"{container.dir}/".startswith(f"{path.rstrip('/')}/") for path in bound)
     is_program = supervisor_programs.identify(spec.annotations) is not None
     return (is_program or bool(container.dir)) and not options.of_service(spec).artifact
+
+
+def _has_moved(service: api.Service) -> bool:
+    """Return whether the rollback has changed its directory, as to an earlier release."""
+    return service.previous_spec.task.container.dir not in ("", service.spec.task.container.dir)
 
 
 def _place(own: list[api.Service]) -> str:

@@ -12,16 +12,21 @@ from swarmd.ctl.stacks.sources import as_text
 
 
 def label_services(stack: Stack, directory: Path) -> None:
-    """Add the target of the project's link to each service that names that link."""
+    """Add the state of the project's link to each service that names that link.
+
+    The link's time is a part of it, because a rollback restores the label but not the link.
+    """
     real = release_links.resolve(directory)
     links = [
         *release_links.find_links(real),
         *([directory] if directory.is_symlink() else []),
         *(path for path in directory.parents if path.name == release_links.CURRENT),
     ]
-    for spec in stack.services.values():
-        if any(link.is_symlink() and _names(spec.task.container, link) for link in links):
-            spec.task.container.labels[labels.RELEASE_DIRECTORY] = as_text(real)
+    for link in filter(Path.is_symlink, links):
+        for spec in stack.services.values():
+            if _names(spec.task.container, link):
+                state = f"{as_text(real)}@{link.lstat().st_mtime_ns}"
+                spec.task.container.labels[labels.RELEASE_LINK] = state
 
 
 def _names(container: api.ContainerSpec, link: Path) -> bool:

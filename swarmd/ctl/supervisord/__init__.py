@@ -21,6 +21,7 @@ event listeners. Because it is an ordinary service, the node itself loads nothin
     unit_conversion.py  adds them to a converted Compose file
     leaving.py      gives the programs back when swarmd is removed
     move.py         replaces it, and goes back
+    repair.py       restores a drop-in that was deleted
     detached.py     lets a move outlast its client
 
 The server is in `swarmd.supervisor_endpoint`.

@@ -21,10 +21,10 @@ from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.stacks import obsolete, rollout
 from swarmd.ctl.stacks.dry_run import describe_deployment
-from swarmd.ctl.supervisord import detached, local_node, move, operations, unit
+from swarmd.ctl.supervisord import detached, local_node, move, operations, repair, unit
 from swarmd.ctl.supervisord.plan import Plan, make_plan
 from swarmd.ctl.supervisord.settings import EndpointSettings
-from swarmd.errors import FailedPreconditionError
+from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.state.mirror import read_report
 from swarmd.state.stack_gates import Gate
 from swarmd.state.stack_units import StackUnit
@@ -85,6 +85,10 @@ async def deploy_file(
                 " this there, choose another name with --name, or remove that node first"
             )
         plan = await asyncio.to_thread(make_plan, name, path, state_dir, existing, variables)
+        if await _restore_unit(lock, control, plan, dry_run=dry_run):
+            # The unit's start has applied its current variables, which the plan must keep.
+            existing = await list_stack_objects(control, "service", name)
+            plan = await asyncio.to_thread(make_plan, name, path, state_dir, existing, variables)
         for notice in plan.stack.notices:
             warn(printable(notice))
         if not request.prune:
@@ -97,8 +101,6 @@ async def deploy_file(
             click.echo("\n".join(line for line in lines if not line.startswith(" ")))
             click.echo("All checks passed, and nothing was changed")
             return 0
-        if status := await _restore_unit(lock, control, plan, dry_run=dry_run):
-            return status
     if dry_run:
         return await rollout.preview(control, plan.stack, settings, members)
     await asyncio.to_thread(plan.create_logs)
@@ -110,14 +112,16 @@ async def deploy_file(
     )
 
 
-async def _restore_unit(lock: int, control: Control, plan: Plan, *, dry_run: bool) -> int:
-    if not (plan.record and plan.record.has_lost_drop_in):
-        return 0
-    if not dry_run:
-        return await detached.run(lock, control, move.restore_unit, plan)
-    restart = ", and restart its programs" if plan.rival else ""
-    click.echo(f"Would restore the drop-in of {plan.record.name}{restart}")
-    return 0
+async def _restore_unit(lock: int, control: Control, plan: Plan, *, dry_run: bool) -> bool:
+    """Return whether the stack's unit had lost its drop-in, and now has it again."""
+    if plan.old or not (plan.record and plan.record.has_lost_drop_in):
+        return False
+    if dry_run:
+        restart = ", and restart its programs" if plan.rival else ""
+        click.echo(f"Would restore the drop-in of {plan.record.name}{restart}")
+    elif await detached.run(lock, control, repair.restore_unit, plan):
+        raise SwarmError(f"the drop-in of {plan.record.name} was not restored")
+    return not dry_run
 
 
 def _prepare_gate(plan: Plan, state_dir: StateDir, *, is_new: bool) -> None:

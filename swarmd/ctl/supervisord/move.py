@@ -67,7 +67,7 @@ async def take_over(
     """Stop the old supervisord and deploy. After any failure, start it again."""
     old, settings, status = plan.old, plan.settings, 1
     assert old is not None
-    exceptions = await asyncio.to_thread(_find_exceptions, plan) if old.pid else {}
+    exceptions = await asyncio.to_thread(find_exceptions, plan) if old.pid else {}
     await asyncio.to_thread(plan.create_logs)
     try:
         options.report(f"Stopping {old.title} and its programs")
@@ -86,37 +86,6 @@ async def take_over(
         options.remark(f"To go back, run `swarmd rollback --to supervisord {settings.stack}`")
         options.remark(f"Replaced {old.title}: supervisorctl now controls swarmd's programs")
     return status
-
-
-async def restore_unit(control: Control, plan: Plan) -> int:
-    """Give a unit its drop-in back, and replace any supervisord that it has started meanwhile."""
-    settings, record, rival = plan.settings, plan.record, plan.rival
-    assert record is not None
-    state_dir = StateDir(Path(settings.state_dir))
-    if rival:
-        _say(f"Stopping the supervisord of {record.name} and its programs")
-        await asyncio.to_thread(rival.stop, Path(settings.file))
-        Gate.find(state_dir, settings.stack).close()
-    try:
-        await asyncio.to_thread(unit.attach, record, state_dir)
-        if rival or Gate.find(state_dir, settings.stack).phase.is_open:
-            await asyncio.to_thread(systemctl, "start", "--no-block", "--", record.name)
-            await _start_endpoint(control, settings.stack)
-            await asyncio.to_thread(systemctl, "start", "--", record.name)
-    except (OSError, SwarmError, aio.AioRpcError):
-        if rival:
-            await asyncio.to_thread(start_old, rival, settings)
-            _say("The stack did not start, so supervisord runs the programs again")
-        raise
-    _say(f"Restored the drop-in of {record.name}")
-    return 0
-
-
-async def _start_endpoint(control: Control, stack: str) -> None:
-    """Undo `swarmd stop STACK`, which a holder without root's rights cannot."""
-    found = await list_named(control, "service", [supervisor_programs.endpoint_name(stack)])
-    if ids := [item.id for item in found.values() if stopping.is_stopped(item.spec)]:
-        await operations.begin(control, Deployment.START, service_ids=ids)
 
 
 def _stop_old(old: Predecessor, settings: EndpointSettings, record: StackUnit | None) -> None:
@@ -202,7 +171,7 @@ async def _report_early_exits(control: Control, names: Iterable[str], ignored: s
     return 0
 
 
-def _find_exceptions(plan: Plan) -> dict[str, list[int]]:
+def find_exceptions(plan: Plan) -> dict[str, list[int]]:
     """Return the slots to run of each program that was failing, or stopped or started by hand."""
     infos, exceptions = _list_old_processes(plan), {}
     while names := [name for (_, name), info in infos.items() if _is_stopping(info)]:
@@ -353,12 +322,19 @@ def _start_unit(name: str) -> None:
     echo_wrapped(f"{name} runs the programs again")
 
 
+async def list_wanted_slots(control: Control, service_ids: list[str]) -> dict[str, set[int]]:
+    """Return the slots that are not stopped, by service name. Any other name has none."""
+    slots = defaultdict(set)
+    for task in await list_tasks(control, service_ids=service_ids) if service_ids else ():
+        if tasks.is_wanted(task):
+            slots[task.service_annotations.name].add(task.slot)
+    return slots
+
+
 async def _hand_back(
     control: Control, settings: EndpointSettings, old: Predecessor, service_ids: list[str]
 ) -> int:
-    running = defaultdict(set)
-    for task in filter(tasks.is_wanted, await list_tasks(control, service_ids=service_ids)):
-        running[task.service_annotations.name].add(task.slot)
+    running = await list_wanted_slots(control, service_ids)
     echo_wrapped(f"Stopping the programs of {settings.stack}")
     record = unit.find_record(StateDir(Path(settings.state_dir)), settings.stack)
     is_attached = record and not record.has_lost_drop_in

@@ -1,6 +1,7 @@
 """Apply the settings and variables of supervisord's unit to the programs, which run outside it."""
 
 import contextlib
+import os
 import pwd
 import re
 import resource
@@ -21,6 +22,8 @@ from swarmd.ctl.supervisord.predecessor import is_supervisord_command, read_plac
 from swarmd.ctl.supervisord.settings import EndpointSettings, find_user, is_inherited
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.state.stack_units import DROP_IN_NAME, StackUnit
+from swarmd.system import trusted_paths
+from swarmd.system.file_access import User
 from swarmd.system.flushing import flush_user_files
 from swarmd.system.units import show_unit
 from swarmd.text import is_unicode
@@ -272,6 +275,7 @@ def read_into(record: StackUnit, node_pid: int = 0) -> list[str]:
     """Store the unit's current settings in its record, and return the warnings."""
     record.defaults, notices = convert(record.name, node_pid)
     flush_user_files(_list_files(record.name))  # a boot reads them again
+    _make_runtime_directories(record.name)
     if not has_wrapper(record.name):
         record.predecessor |= read_place(show_unit("--", record.name))
     return [*map(str, notices), *_describe_dropped(record.name)]
@@ -284,6 +288,23 @@ def _describe_dropped(name: str) -> Iterator[str]:
             f"{name} sets {', '.join(dropped)}, which the programs do not inherit: use"
             " environment= in [supervisord]"
         )
+
+
+def _make_runtime_directories(name: str) -> None:
+    """Create the directories that systemd deletes with a stopped unit. Supervisor checks them."""
+    properties = show_unit("--", name)
+    user = find_user(properties.get("User") or "0")
+    for word in properties.get("RuntimeDirectory", "").split():
+        make_in_run(f"/run/{word}", user)
+
+
+def make_in_run(directory: str, owner: User) -> None:
+    """Create a directory if it is missing and below /run."""
+    with contextlib.suppress(OSError):
+        path, exists = trusted_paths.look_up(directory)
+        if path.startswith("/run/") and not exists:
+            with trusted_paths.open_directory(path, create=True) as descriptor:
+                os.fchown(descriptor, owner.uid, owner.gid)
 
 
 def _list_files(name: str) -> Iterator[Path]:

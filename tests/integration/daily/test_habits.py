@@ -58,6 +58,19 @@ def test_follow_of_a_stack_shows_only_its_later_programs(shell):
             logs.send_signal(signal.SIGINT)
 
 
+def test_follow_continues_after_a_restart_of_the_node(node, shell):
+    shell.run(START.format("one"))
+    with shell.popen("logs --follow --raw all") as logs:
+        try:
+            assert logs.stdout.readline() == "one speaks\n"
+            node.swarmd("restart")
+            assert logs.stdout.readline().startswith("Waiting up to")
+            shell.run(START.format("two"))
+            assert logs.stdout.readline() == "two speaks\n"
+        finally:
+            logs.send_signal(signal.SIGINT)
+
+
 def test_exec_is_interactive_only_for_a_person(shell):
     shell.run("start app -- sleep 1d")
     read = "head -n 1 | tr a-z A-Z"

@@ -1,5 +1,8 @@
 """A project whose `current` link moves from one release to the next."""
 
+import tempfile
+from pathlib import Path
+
 import psutil
 import pytest
 
@@ -45,10 +48,12 @@ class Project:
 
 
 @pytest.fixture
-def shop(node, tmp_path):
-    yield Project(node, tmp_path / "shop")
-    if names := node.ctl("service", "ls", "-q").stdout.split():
-        node.ctl("service", "rm", *names)
+def shop(node):
+    # `start` resolves a link in /tmp, because a boot deletes it.
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as root:
+        yield Project(node, Path(root, "shop"))
+        if names := node.ctl("service", "ls", "-q").stdout.split():
+            node.ctl("service", "rm", *names)
 
 
 @pytest.mark.parametrize("form", ["in the link", "path through the link", "link in the file"])
@@ -63,6 +68,18 @@ def test_each_release_replaces_the_last(shop, form):
         assert shop.running() == [str(directory)]
     assert "shop_web" in shop.run("status")
     assert "Nothing changed" in shop.run(f"deploy {shop.link}" if "path" in form else "deploy")
+
+
+@pytest.mark.parametrize("follows_link", [False, True])
+def test_rollback_and_then_the_link_restore_a_release(shop, follows_link):
+    working_dir = shop.link if follows_link else "."
+    for number in (1, 2):
+        shop.release(number, working_dir)
+        shop.run("deploy")
+    assert ("not the code" in shop.run("rollback shop")) is follows_link
+    first = shop.release(1, working_dir)
+    shop.run("deploy")
+    assert shop.running() == [str(first)]
 
 
 def test_stack_that_is_named_after_a_release_keeps_its_name(shop):
@@ -103,3 +120,11 @@ def test_started_program_follows_the_link_after_the_advice(shop):
     shop.run("restart app")
     assert shop.running() == [str(second)]
     assert "Warning" not in shop.run("start app -- sleep 2d", directory=second)
+
+
+def test_executable_in_a_release_follows_the_link_or_is_reported(shop):
+    first = shop.release(1)
+    (first / "nap").symlink_to("/bin/sleep")
+    assert "write ./nap" in shop.run(f"start app -- {first}/nap 1d")
+    assert "Warning" not in shop.run("start app -- ./nap 1d")
+    assert "Nothing changed" in shop.run("start app -- ./nap 1d", directory=first)

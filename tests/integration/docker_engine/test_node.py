@@ -206,6 +206,18 @@ def test_copied_state_directory_leaves_the_containers_alone(dockerd: Dockerd) ->
         assert original.swarmd("leave", "--force").returncode == 0
 
 
+def test_external_network_of_the_engine_is_refused_with_its_cause(node, dockerd, tmp_path):
+    (tmp_path / "compose.yml").write_text(
+        f"services: {{app: {{image: {IMAGE}, networks: [proxy]}}}}\n"
+        "networks: {proxy: {external: true}}"
+    )
+    with dockerd.client() as client:
+        client.create_network("proxy", internal=True)
+        output = Shell(node, tmp_path).run("deploy --name edge", 1, DOCKER_HOST=dockerd.address)
+        client.remove_network("proxy")
+    assert "proxy belongs to this host's Docker Engine" in output
+
+
 @pytest.mark.timeout(300)
 def test_deployment_notices_a_local_image_that_was_built_again(node, dockerd, tmp_path):
     def build(version):

@@ -56,7 +56,7 @@ def test_each_hint_is_for_an_unknown_name_and_names_only_real_flags():
         for name in names.split():
             assert hint.format(program="swarmd") in error(swarmd, name.replace(":", " ") + " x")
         for flag in re.findall(r"--[a-z-]+", hint):
-            lines = (f"{verb} {flag} 1 --help" for verb in ("start", "status", "logs"))
+            lines = (f"{verb} {flag} 1 --help" for verb in ("start", "status", "logs", "deploy"))
             outputs = (CliRunner().invoke(swarmd, line.split()).output for line in lines)
             assert not all("No such option" in output for output in outputs), flag
 

@@ -215,7 +215,7 @@ LABELS: Final[Mapping[str, Rule]] = {
     labels.STOPPED: allow,
     labels.STARTED_BY: allow,  # it prevents mistakes, and grants nothing
     labels.ENV_FILE_NAMES: allow,
-    labels.RELEASE_DIRECTORY: allow,
+    labels.RELEASE_LINK: allow,
     labels.FILES_NODE: allow,  # constraints take precedence
     labels.IMAGE_ID: allow,  # a deployer may run any image
     labels.IMAGE_TAG: allow,

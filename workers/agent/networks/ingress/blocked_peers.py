@@ -60,7 +60,7 @@ def describe(routes: Collection[Route]) -> str:
     ports = " and ".join(f"{port}/udp" for port in sorted({route.port for route in routes}))
     return (
         f"overlay network traffic to {', '.join(peers)} is blocked: allow port {ports} in every"
-        " firewall between the nodes, in both directions"
+        " firewall between the nodes, and then run `swarmd doctor` on each for any other rules"
     )
 
 
