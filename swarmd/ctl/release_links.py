@@ -24,26 +24,21 @@ def working_directory() -> Path:
         real = Path.cwd()
     except OSError as error:
         raise InvalidArgumentError(f"cannot use the current directory: {error.strerror}") from error
-    return next((path for path in _shell_links() if resolve(path) == real), real)
+    paths = map(Path, (os.environ.get("PWD", ""), *_read_sudo_directories()))
+    links = (path for path in paths if path.is_absolute() and has_link(path))
+    return next((link for link in links if resolve(link) == real), real)
 
 
 def describe_stale_shell() -> str:
-    """Return a warning if the shell's link has been switched since it entered the directory."""
+    """Return a message if the shell's link has been switched since it entered the directory."""
+    link = Path(os.environ.get("PWD") or next(_read_sudo_directories(), ""))
     with contextlib.suppress(OSError):
-        real = Path.cwd()
-        for link in _shell_links():
-            if are_releases(link, real):
-                return (
-                    f"{link} now points to {resolve(link)}, but this shell is still in {real}:"
-                    f" run `cd {link}`"
-                )
+        if link.is_absolute() and has_link(link) and are_releases(link, real := Path.cwd()):
+            return (
+                f"{link} now points to {resolve(link)}, but this shell is still in {real}: run"
+                f" `cd {link}`"
+            )
     return ""
-
-
-def _shell_links() -> list[Path]:
-    """Return the values of PWD that lead through a link."""
-    paths = map(Path, (os.environ.get("PWD", ""), *_read_sudo_directories()))
-    return [path for path in paths if path.is_absolute() and has_link(path)]
 
 
 def _read_sudo_directories() -> Iterator[str]:

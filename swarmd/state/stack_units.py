@@ -80,7 +80,7 @@ class StackUnit:
         if not self.has_lost_drop_in:
             return ""
         return (
-            f"{self.name} has lost {drop_in_path(self.name)}, so it runs supervisord in place of"
+            f"{self.name} has lost {drop_in_path(self.name)}, and no longer controls"
             f" stack {self.stack}: run `{self.deploy_command}`"
         )
 

@@ -81,6 +81,8 @@ def test_deployments_replace_each_other(server):
         release(server, "shop", number, days=3)
         assert "Warning" not in run(server, "shop", "sudo swarmd deploy")
         assert running(server, 3) == f"/srv/shop/releases/{number}"
+    stale = run(server, "shop", "sudo ln -sfn releases/1 $PWD; sudo swarmd deploy", 1)
+    assert "run `cd /srv/shop/current`" in stale
     server.check("swarmd rollback shop")
     assert running(server, 3) == "/srv/shop/releases/3"
 

@@ -161,6 +161,13 @@ def test_stops_and_starts_last(server):
         server.wait("systemctl is-active supervisord@new", 60)
 
 
+def test_start_applies_an_edit_since_the_stop(server):
+    server.check("swarmd stop new")
+    server.wait("[ $(systemctl is-active supervisord@new) = inactive ]", 60)
+    server.check("echo environment=V=2 >>/srv/new.conf; systemctl reset-failed; swarmd start new")
+    assert "V=2" in server.check(f"cat /proc/$({pids('new')})/environ")
+
+
 def test_shutdown_is_undone_by_restart_always_as_before(server):
     before = server.check(f"{pids('new')}; {ctl('new')} shutdown >/dev/null")
     server.wait(f"{ctl('new')} status && [ $({pids('new')}) != {before} ]", 60)
@@ -177,3 +184,22 @@ def test_stop_reaches_the_programs_after_the_holder_was_killed(server):
     before = server.check(f"echo {holder}; kill -KILL {holder}")
     server.wait(f"[ {holder} != {before} ] && systemctl is-active supervisord@old", 60)
     assert server.run(f"systemctl stop supervisord@old; {pids('old')}") == (1, "")
+
+
+def test_failed_restart_is_a_problem(server):
+    server.check("systemctl start supervisord@old")
+    configure(server, "old", "[Service]\nExecStartPre=false\n")
+    assert server.run("systemctl restart supervisord@old")[0] == 1
+    server.wait("swarmd status old; [ $? = 4 ]", 60)
+    assert "systemctl status supervisord@old" in " ".join(server.run("swarmd status")[1].split())
+    assert server.run("timeout 60 swarmd start old")[0] == 1
+    configure(server, "old", "[Service]\nRuntimeDirectory=old\n")
+    server.check("swarmd start old")
+
+
+def test_stopped_unit_with_a_runtime_directory_can_go_back(server):
+    server.check(f"""
+        systemctl restart supervisord@old; sed -i s,/run/old.pid,/run/old/pid, /srv/old.conf
+        {move("old")}; systemctl stop supervisord@old; swarmd rollback --to supervisord old
+    """)
+    server.wait(f"{ctl('old')} status", 60)

@@ -44,7 +44,7 @@ def _check_stacks(state_dir: StateDir) -> Iterator[Finding]:
     for moved in leaving.find(state_dir):  # a record can outlast its stack
         if unit := StackUnit.read(state_dir, moved.settings.stack):
             if unit.has_lost_drop_in:
-                message = f"{drop_in_path(unit.name)} is missing, so {unit.name} runs supervisord"
+                message = f"{drop_in_path(unit.name)} is missing, so its unit starts supervisord"
                 yield error(message, _describe_fix(unit.deploy_command))
             yield from _check(needrestart_path(unit.name), _RESTARTS, unit.deploy_command)
 

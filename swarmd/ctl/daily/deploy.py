@@ -21,14 +21,13 @@ from swarmd.ctl.completion import complete_files
 from swarmd.ctl.compose import other_formats, variables
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.daily import optional_files, stack_names
-from swarmd.ctl.output.render import warn_wrapped
 from swarmd.ctl.release_links import describe_stale_shell
 from swarmd.ctl.rollout.options import Options, deployment_options
 from swarmd.ctl.settings import current_settings
 from swarmd.ctl.stacks import attempts
 from swarmd.ctl.stacks.sources import STDIN, Sources, absolute
 from swarmd.ctl.supervisord import detection
-from swarmd.errors import InvalidArgumentError, SwarmError
+from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmError
 from swarmd.rpc.lists import if_supported
 
 _FILE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
@@ -78,8 +77,9 @@ async def deploy(
         raise click.UsageError("A file from standard input needs --name.")
     if name and not flags["dry_run"]:
         attempts.remember(control.settings, name)
-    if warning := describe_stale_shell():
-        warn_wrapped(warning)
+    is_relative = not (paths and (paths[0] == STDIN or Path(paths[0]).is_absolute()))
+    if is_relative and (problem := describe_stale_shell()):
+        raise FailedPreconditionError(problem)
     sources = Sources(tuple(map(find_file, paths or (".",))), env_paths, as_compose=True)
     options = replace(options, is_daily=True)
     if path := detection.find_file(control.settings, sources.paths):
@@ -155,6 +155,8 @@ class _Project:
         )
         if name not in stacks and STDIN not in sources.paths:
             stack_names.warn_about_copies(name, sources.project, await self._directories(stacks))
+        if not (self.name or _declared_name(sources)):
+            sources = replace(sources, is_release=stack_names.is_links_name(name, sources.project))
         for path in chooser.recalled:
             self.options.remark(f"Using {path}")
         return name, sources, None if chooser.choices == stored else chooser.choices

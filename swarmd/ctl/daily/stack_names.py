@@ -21,6 +21,11 @@ def of_directory(directory: Path) -> str:
     return re.sub(r"[^a-z0-9_-]", "", directory.name.lower()).strip("_-")
 
 
+def is_links_name(name: str, directory: Path) -> bool:
+    """Return whether the name comes from a link. 0.7.0 chose no such name."""
+    return name == of_directory(directory) != of_directory(resolve(directory))
+
+
 def is_same(text: str, directory: Path) -> bool:
     return bool(text) and resolve(Path(text)) == resolve(directory)
 

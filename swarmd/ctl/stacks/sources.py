@@ -23,13 +23,16 @@ class Sources:
     paths: tuple[str, ...]
     env_paths: tuple[str, ...] = ()
     as_compose: bool = False
+    is_release: bool = False
+    """Whether relative paths lead to the present target of a link, so that a rollback has it."""
     _documents: dict[str, yaml_reader.Document] = field(default_factory=dict)
     _variables: dict[tuple[str, ...], file_variables.FileVariables] = field(default_factory=dict)
 
     @property
     def directory(self) -> Path:
         """The base of relative paths: the first file's directory, or the current one for stdin."""
-        return absolute(self.paths[0]).parent
+        directory = absolute(self.paths[0]).parent
+        return release_links.resolve(directory) if self.is_release else directory
 
     @property
     def project(self) -> Path:

@@ -42,6 +42,7 @@ from swarmd.ctl.supervisord import (
     predecessor,
     programs,
     unit,
+    unit_settings,
 )
 from swarmd.ctl.supervisord.plan import Plan
 from swarmd.ctl.supervisord.predecessor import Predecessor
@@ -283,6 +284,8 @@ async def go_back(control: Control, stack: str) -> int:
         old = replace(settings.predecessor, environment=settings.variables | given)
         if not (old.unit or all(given.values())):
             raise FailedPreconditionError(f"supervisord needs its password: set {', '.join(given)}")
+        if old.has_system_unit:
+            unit_settings.make_runtime_directories(old.unit)
         with settings.as_owner():
             _ = Source(settings, old.environment).parsed  # it must be able to read its files
         service_ids = [service.id for service in services.values()]

@@ -53,8 +53,9 @@ async def _replace_rival(
     to_stop = {name: own for name in services if (own := stored[name] - desired.get(name, set()))}
     to_start = {name: own for name in services if (own := desired.get(name, set()) - stored[name])}
     echo_wrapped(f"Stopping the supervisord of {record.name} and its programs", err=True)
-    await asyncio.to_thread(rival.stop, Path(settings.file))
     try:
+        await asyncio.to_thread(unit.block, record.name, settings.stack, "/run")
+        await asyncio.to_thread(rival.stop, Path(settings.file))
         await asyncio.to_thread(unit.attach, record, state_dir)
         await _wait_for_node(control, endpoint.id)
         if to_stop:

@@ -32,6 +32,7 @@ from swarmd.system.units import show_unit, systemctl
 
 _POLL_SECONDS: Final = 0.05
 # A started unit would run every program a second time, and its ExecStop would stop swarmd's.
+# The last stop of supervisord must neither kill it nor, with SIGHUP, restart it.
 _BLOCK: Final = """\
 [Unit]
 Description=Replaced by swarmd: run "swarmd rollback --to supervisord {stack}"
@@ -39,6 +40,7 @@ AssertPathExists=!{path}
 
 [Service]
 TimeoutStopSec=infinity
+SendSIGHUP=no
 """
 _NEEDRESTART: Final = """\
 # Restarting {unit} restarts every program, although its main process runs none of them.

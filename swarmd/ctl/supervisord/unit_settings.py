@@ -275,7 +275,7 @@ def read_into(record: StackUnit, node_pid: int = 0) -> list[str]:
     """Store the unit's current settings in its record, and return the warnings."""
     record.defaults, notices = convert(record.name, node_pid)
     flush_user_files(_list_files(record.name))  # a boot reads them again
-    _make_runtime_directories(record.name)
+    make_runtime_directories(record.name)
     if not has_wrapper(record.name):
         record.predecessor |= read_place(show_unit("--", record.name))
     return [*map(str, notices), *_describe_dropped(record.name)]
@@ -290,7 +290,7 @@ def _describe_dropped(name: str) -> Iterator[str]:
         )
 
 
-def _make_runtime_directories(name: str) -> None:
+def make_runtime_directories(name: str) -> None:
     """Create the directories that systemd deletes with a stopped unit. Supervisor checks them."""
     properties = show_unit("--", name)
     user = find_user(properties.get("User") or "0")

@@ -56,18 +56,16 @@ def shop(node):
             node.ctl("service", "rm", *names)
 
 
-@pytest.mark.parametrize("form", ["in the link", "path through the link", "link in the file"])
+@pytest.mark.parametrize("form", ["in the link", "path", "path and name", "link in the file"])
 def test_each_release_replaces_the_last(shop, form):
+    line = f"deploy {shop.link}/compose.yml" if "path" in form else "deploy"
+    line += " --name shop" if "name" in form else ""
     for number in (1, 2, 1):
         directory = shop.release(number, shop.link if form == "link in the file" else ".")
-        if form == "path through the link":
-            output = shop.run("deploy current/compose.yml", directory=shop.root)
-        else:
-            output = shop.run("deploy")
-        assert "Warning" not in output
+        assert "Warning" not in shop.run(line)
         assert shop.running() == [str(directory)]
     assert "shop_web" in shop.run("status")
-    assert "Nothing changed" in shop.run(f"deploy {shop.link}" if "path" in form else "deploy")
+    assert "Nothing changed" in shop.run(line)
 
 
 @pytest.mark.parametrize("follows_link", [False, True])
@@ -75,7 +73,7 @@ def test_rollback_and_then_the_link_restore_a_release(shop, follows_link):
     working_dir = shop.link if follows_link else "."
     for number in (1, 2):
         shop.release(number, working_dir)
-        shop.run("deploy")
+        shop.run(f"deploy {shop.link}")
     assert ("not the code" in shop.run("rollback shop")) is follows_link
     first = shop.release(1, working_dir)
     shop.run("deploy")
@@ -108,7 +106,9 @@ def test_shell_in_an_earlier_release_is_reported(shop):
     first = shop.release(1)
     shop.run("deploy")
     shop.release(2)
-    assert f"run `cd {shop.link}`" in shop.run("deploy", 1, directory=first, pwd=shop.link)
+    assert f"run `cd {shop.link}`" in shop.run(
+        "deploy --name shop", 1, directory=first, pwd=shop.link
+    )
 
 
 def test_started_program_follows_the_link_after_the_advice(shop):

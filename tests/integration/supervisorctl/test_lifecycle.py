@@ -111,6 +111,20 @@ def test_stop_and_start_need_no_manager(site, levels):
     wait(lambda: "Nothing is running" in site.shell.run("status"), "the manager")
 
 
+@pytest.mark.parametrize("command", ["start supervisor", "restart supervisor", "start all"])
+def test_start_succeeds_with_the_edits_since_the_stop(site, command):
+    manual = f"{SLEEP}\nautostart=false\n"
+    site.programs(web=SLEEP, same=SLEEP, gone=SLEEP, manual=manual)
+    site.deploy()
+    site.ctl("shutdown")
+    wait(lambda: "Nothing is running" in site.shell.run("status"), "the stop")
+    site.write("gone", "")
+    site.programs(web=f"{SLEEP}\nenvironment=V=2", manual=f"{manual}environment=V=2")
+    site.shell.run(command)
+    site.wait(web="RUNNING", same="RUNNING")
+    assert psutil.Process(site.pid("web")).environ()["V"] == "2"
+
+
 def test_boot_applies_the_files_and_keeps_choices_by_name(site):
     runs = "command=sh -c 'echo $SUPERVISOR_PROCESS_NAME$V >>DIR/runs; exec sleep 1000'\n"
     manual = f"{runs}autostart=false\n"

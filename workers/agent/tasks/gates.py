@@ -37,7 +37,7 @@ _AT_REST: Final = (Phase.NEW, Phase.STOPPED)
 _POLL_SECONDS: Final = 0.1
 _IDLE_POLL_SECONDS: Final = 0.5
 _TURN_SECONDS: Final = 3.0  # without progress, after which a priority no longer delays the next
-_UNIT_SECONDS: Final = 10.0
+_UNIT_SECONDS: Final = 3.0
 _ENDPOINT_SECONDS: Final = 10.0  # for the endpoint's process to appear
 _FILES_SECONDS: Final = 80.0  # for it to apply the files
 _NO_ENDPOINT: Final = "its endpoint did not apply the files, so the stored programs run"
@@ -82,6 +82,7 @@ class _Stack:
     note: str = ""
     loss: str = ""
     """What was wrong with the unit when the held tasks were last retried."""
+    has_failed_unit: bool = False
     unit_check_at: float = 0.0
 
     def retry_held(self) -> None:
@@ -197,22 +198,30 @@ class Gates:
         """Follow the gates until cancelled. This is idle while all programs run."""
         while True:
             self._changed.clear()
-            await self._retry_units()
+            await self._check_units()
             waits = [self._reconcile(stack) for stack in list(self._stacks.values())]
             await wait_event(self._changed, self._clock, min(filter(None, waits), default=None))
 
-    async def _retry_units(self) -> None:
-        """Start a unit that gave up on this node during the boot, for example a drained one."""
+    async def _check_units(self) -> None:
+        """Follow the units of the stacks that are held."""
         for stack in list(self._stacks.values()):
-            unit, now = self._units.get(stack.name), self._clock.monotonic()
-            is_awaited = unit and unit.is_due and stack.held and stack.phase is Phase.NEW
-            if unit and is_awaited and now >= stack.unit_check_at:
+            is_idle = stack.held and stack.phase in _AT_REST and self._gate(stack.name).has_unit
+            if is_idle and (now := self._clock.monotonic()) >= stack.unit_check_at:
                 stack.unit_check_at = now + _UNIT_SECONDS
-                properties = await asyncio.to_thread(show_unit, "--", unit.name)
-                state = properties.get("ActiveState"), properties.get("ExecMainStatus")
-                if state == ("failed", str(ExitStatus.CANNOT_BOOT.value)):
-                    with contextlib.suppress(UnavailableError):
-                        await asyncio.to_thread(systemctl, "start", "--no-block", "--", unit.name)
+                await self._check_unit(stack, self._unit(stack.name))
+
+    async def _check_unit(self, stack: _Stack, unit: _Unit) -> None:
+        """Notice a failed start, and retry one that gave up on this node, as on a drained one."""
+        properties = await asyncio.to_thread(show_unit, "--", unit.name)
+        state = properties.get("ActiveState"), properties.get("ExecMainStatus")
+        has_given_up = state == ("failed", str(ExitStatus.CANNOT_BOOT.value))
+        if has_given_up and unit.is_due and stack.phase is Phase.NEW:
+            with contextlib.suppress(UnavailableError):
+                await asyncio.to_thread(systemctl, "start", "--no-block", "--", unit.name)
+        has_failed = properties.get("Result", "success") != "success" and state[0] != "inactive"
+        if has_failed != stack.has_failed_unit:
+            stack.has_failed_unit = has_failed
+            stack.retry_held()
 
     def _stack(self, rank: Rank) -> _Stack:
         return self._stacks.setdefault(rank.stack, _Stack(rank.stack))
@@ -222,9 +231,7 @@ class Gates:
 
     def _describe_hold(self, stack: _Stack, gate: Gate, phase: Phase, *, is_program: bool) -> str:
         is_stopped = phase is Phase.STOPPED or (phase is Phase.STOPPING and is_program)
-        if phase in _AT_REST and (loss := self._describe_loss(stack.name)):
-            return TaskCondition.STACK_REFUSED.text(loss)
-        if phase is Phase.STOPPED and (refusal := gate.note):
+        if refusal := self._find_refusal(stack, gate, phase):
             return TaskCondition.STACK_REFUSED.text(refusal)
         if gate.has_unit and (is_stopped or phase is Phase.NEW):
             return self._unit(stack.name).describe_hold(stack.name, is_stopped=is_stopped)
@@ -234,6 +241,14 @@ class Gates:
         if phase.is_open or stack.is_forced_open or lacks_endpoint or not is_program:
             return ""
         return TaskCondition.WAITING.text("its stack to start")
+
+    def _find_refusal(self, stack: _Stack, gate: Gate, phase: Phase) -> str:
+        """Return why a stack is at rest although nobody may have wanted that, or ""."""
+        if phase in _AT_REST and (loss := self._describe_loss(stack.name)):
+            return loss
+        if phase is Phase.STOPPED and stack.has_failed_unit and not gate.note:
+            return f"its unit has failed; see `systemctl status {self._unit(stack.name).name}`"
+        return gate.note if phase is Phase.STOPPED else ""
 
     def _describe_loss(self, stack: str) -> str:
         unit = StackUnit.read(self._state_dir, stack) if self._gate(stack).has_unit else None
@@ -249,7 +264,7 @@ class Gates:
         """Retry the held tasks if the phase has changed."""
         if phase is not stack.phase:
             stack.phase, stack.held_since, stack.is_forced_open = phase, None, False
-            stack.progress_at = self._clock.monotonic()
+            stack.progress_at, stack.has_failed_unit = self._clock.monotonic(), False
             stack.retry_held()
 
     def _reconcile(self, stack: _Stack) -> float | None:

@@ -12,6 +12,7 @@ from swarmd.api import supervisor_programs, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
+from swarmd.api.settings import options
 from swarmd.errors import FailedPreconditionError, UnimplementedError
 from swarmd.store import ReadTx, by
 from workers.manager.history import stack_history
@@ -38,6 +39,22 @@ def find_refusal(tx: ReadTx, service: api.Service, since: float) -> str:
         task.status for task in own if tasks.is_wanted(task) and tasks.created(task) > since
     )
     return next(filter(None, map(TaskCondition.STACK_REFUSED.detail, statuses)), "")
+
+
+def follows_files(tx: ReadTx, deployment: Deployment, member: Deployment.Member) -> bool:
+    """Return whether this operation can make an endpoint change or remove the program.
+
+    The start of a stopped stack applies its files.
+    """
+    if deployment.action not in (Deployment.START, Deployment.RESTART):
+        return False
+    service = tx.services.get(member.service_id)
+    if service and stopping.is_off(service.spec) and options.of_service(service.spec).run_at_boot:
+        return False  # a file can stop only a program without `autostart`
+    stacks = (stack for stack in deployment.scope if member.name.startswith(f"{stack}_"))
+    names = {*map(supervisor_programs.endpoint_name, stacks)} - {member.name}
+    endpoints = (service for name in names for service in tx.services.find(by.name(name)))
+    return any(map(supervisor_programs.rank_of, endpoints))
 
 
 async def prepare(tx: ReadTx, request: StartOperationRequest, relay: NodeCallRelay | None) -> None:

@@ -18,7 +18,7 @@ from swarmd.api.releases import deployments, reports
 from swarmd.api.releases.verdicts import Verdict
 from swarmd.api.replicas import failures as task_failures
 from swarmd.store import ReadTx
-from workers.manager.deployments import changes, excuses, removals
+from workers.manager.deployments import changes, excuses, removals, stopped_stacks
 from workers.manager.deployments.status_cache import StatusCache
 from workers.manager.deployments.statuses import (
     Status,
@@ -75,7 +75,11 @@ def find_interference(tx: ReadTx, deployment: Deployment) -> Fail | None:
         return Fail(cause, is_interrupted=True)
     if deployment.action == Deployment.STOP and not deployment.locks:
         return None  # a deployment may have been waiting for this stop
-    members = deployments.current_members(deployment)
+    members = (
+        member
+        for member in deployments.current_members(deployment)
+        if not stopped_stacks.follows_files(tx, deployment, member)
+    )
     return next(filter(None, (_find_change(tx, deployment, item) for item in members)), None)
 
 

@@ -78,9 +78,9 @@ async def test_minute_counts_only_while_the_peer_should_reply(node, part, field,
     assert await node.problem_after(12)
 
 
-async def test_new_session_does_not_end_the_problem_but_a_down_peer_does(node):
+async def test_restart_does_not_end_the_problem_but_the_loss_of_the_tasks_does(node):
     await node.problem_after(62)
-    node.is_connected = False
+    node.is_connected = node.peer.is_up = False
     assert await node.problem_after(5)
-    node.peer.is_up = False
+    node.task.addresses.clear()
     assert not await node.problem_after(2)

@@ -31,23 +31,27 @@ class Route(NamedTuple):
     port: int
 
 
-def find_silent(view: RoutingView, node: api.Node, unreachable: AbstractSet[str]) -> set[Route]:
-    """Return the routes to the nodes that should reply. Only a running task proves a bridge."""
+def find_silent(
+    view: RoutingView, node: api.Node, unreachable: AbstractSet[str]
+) -> dict[Route, bool]:
+    """Map each silent route to whether its peer is up. Only a running task proves a bridge."""
     served = {
         (task.node_id, network_id)
         for task in view.tasks.values()
         if task.unhealthy or not task.starting
         for network_id in task.addresses
     }
-    encrypted = {
-        item.network.id for item in node.attachments if networks.is_encrypted(item.network.spec)
-    }
     port = node.VXLANUDPPort or DEFAULT_DATA_PATH_PORT
+    ports = {
+        item.network.id: port + 1
+        for item in node.attachments
+        if networks.is_encrypted(item.network.spec)
+    }
     return {
-        Route(f"{peer.hostname} ({peer.host})", port + 1 if network_id in encrypted else port)
+        Route(f"{peer.hostname} ({peer.host})", ports.get(network_id, port)): peer.is_up
         for peer in view.nodes.values()
         for network_id, address in peer.addresses.items()
-        if peer.is_up and address in unreachable and (peer.id, network_id) in served
+        if address in unreachable and (peer.id, network_id) in served
     }
 
 
@@ -65,7 +69,7 @@ def describe(routes: Collection[Route]) -> str:
 
 
 class BlockedPeers:
-    """The problem, which lasts until a peer replies or is no longer up."""
+    """The problem, which lasts until a peer replies or has no more tasks on the network."""
 
     def __init__(self, view: Watched[RoutingView], clock: Clock) -> None:
         self._view = view
@@ -91,8 +95,9 @@ class BlockedPeers:
                 now, unreachable = self._clock.monotonic(), self._unreachable.values()
                 silent = find_silent(self._view.value, node(), set[str]().union(*unreachable))
                 # Without a manager, the view does not show that a peer has gone down.
-                since = {route: since.get(route, now) for route in silent if is_connected()}
-                blocked &= silent
+                up = [route for route, is_up in silent.items() if is_up and is_connected()]
+                since = {route: since.get(route, now) for route in up}
+                blocked &= silent.keys()
                 blocked |= {route for route in since if now - since[route] >= BLOCKED_SECONDS}
                 report_problem(ProblemKind.NETWORK, describe(blocked), source="blocked peers")
                 await self._clock.sleep(_POLL_SECONDS)
