@@ -32,11 +32,12 @@ _EQUIVALENTS: Final = {
     "start:--interpreter start:--node-args": "Put the whole command after --.",
     "start:--watch": "swarmd does not watch files: restart the program after a change.",
     "start:--time start:--log-date-format": "It is not needed: use --timestamps with `logs`.",
-    "start:--update-env restart:--update-env": "Repeat `start NAME --env-file FILE -- COMMAND`.",
+    "restart:--update-env restart:--env-file": "Repeat `start NAME --env-file FILE -- COMMAND`.",
     "logs:--err logs:--out": "Use --stream stderr or --stream stdout instead.",
     "logs:--nostream logs:--no-pager status:--no-pager": "It is not needed.",
     "deploy:-f deploy:--file": "Name the files without a flag.",
     "deploy:--remove-orphans": "Use --prune instead.",
+    "deploy:--force-recreate": "Use `restart NAME` after the deployment.",
     "exec:-T": "Use -i instead, which allocates no terminal.",
     "logs:-u logs:--unit": "Name the program without a flag.",
 }

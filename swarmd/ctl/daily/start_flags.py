@@ -39,7 +39,7 @@ _HELP: Final = {
     "user": "User to run as (default: you, or the user who ran sudo)",
 }
 _MAX_LISTED: Final = 8
-_FROM_ARGUMENTS: Final = ("name", "image", "command", "entrypoint", "args")
+_FROM_ARGUMENTS: Final = ("image", "command", "entrypoint", "args")
 _Mount: Final = api.Mount.Type
 _MOUNT_TYPES: Final = {"bind": _Mount.BIND, "volume": _Mount.VOLUME, "tmpfs": _Mount.TMPFS}
 _LISTS: Final[dict[str, Callable[[api.ServiceSpec], Any]]] = {
@@ -77,6 +77,8 @@ class StartFlags:
 
     def __init__(self, given: Mapping[str, Any]) -> None:
         self._flags = flags = dict(given)
+        if "name" in flags:
+            raise click.UsageError("--name does not apply: write `start NAME -- COMMAND`.")
         for name in filter(flags.__contains__, _FROM_ARGUMENTS):
             raise click.UsageError(
                 f"--{name} does not apply, because NAME and COMMAND describe a host process."

@@ -115,7 +115,7 @@ def _describe_nodes(hosts: list[str], detail: str) -> str:
 
 
 async def describe_recovery(
-    control: Control, service: api.Service, progress: Progress
+    control: Control, service: api.Service, progress: Progress, *, is_scaling: bool = False
 ) -> list[str]:
     """Return lines with what still runs after a failure, and with suggested commands."""
     lines = []
@@ -124,7 +124,7 @@ async def describe_recovery(
         lines.append(
             f"{old} of {counted(progress.desired, 'replica')} {still} the previous version."
         )
-    commands = _suggest_commands(service)
+    commands = _suggest_commands(service, is_scaling=is_scaling)
     width = max(map(len, commands))
     return [*lines, *(f"  {command:<{width}}   {purpose}" for command, purpose in commands.items())]
 
@@ -156,8 +156,10 @@ async def with_output(control: Control, headline: str, failure: failures.Failure
     return [headline, *(f"  | {line}" for line in output)]
 
 
-def _suggest_commands(service: api.Service) -> Mapping[str, str]:
+def _suggest_commands(service: api.Service, *, is_scaling: bool) -> Mapping[str, str]:
     name = service.spec.annotations.name
+    if is_scaling and not services.update_paused(service):  # a rollback would undo another change
+        return {f"swarmctl explain {name}": "show details"}
     rolled_back = services.rollback_ended(service)
     can_roll_back = service.HasField("previous_spec") and not services.is_job(service)
     if service.update_status.state == _Update.ROLLBACK_PAUSED:

@@ -107,10 +107,12 @@ async def _show_failures(
                 message = f"{failure.service}: {failure.delay}: {reason}"
         _print([message, *(f"  | {line.expandtabs()}" for line in failure.output)])
     failed = {failure.service for failure in operation.failures if not failure.delay}
+    scaled = {member.name for member in operation.members if member.change == Deployment.SCALE}
     for name, (service, progress) in results.items():
         with optional():
             if name in failed and not runs.has_schedule(service):
-                _print(await describe_recovery(control, service, progress))
+                is_scaling = name in scaled
+                _print(await describe_recovery(control, service, progress, is_scaling=is_scaling))
             elif failed.difference(results):  # a dependency has failed
                 reason = await explain_wait(control, service, progress)
                 _print([f"{name}: the change is stored, but has not taken effect: {reason}"])

@@ -86,6 +86,13 @@ def test_exec_is_interactive_only_for_a_person(shell):
     assert shell.screen("exec app tty") == ("not a tty\n", 1)
 
 
+def test_failed_scaling_does_not_suggest_undoing_an_earlier_change(node, shell):
+    for value in (1, 2):
+        shell.run(f"start app --env V={value} -- flock --nonblock lock sleep 1d")
+    result = node.ctl("service", "scale", "app=2")
+    assert (result.returncode, "rollback" in result.stderr) == (1, False), result.stderr
+
+
 def test_suspended_program_runs_its_stop_handler(node, shell):
     shell.run("""start app -- sh -c 'trap "touch handled; exit" TERM; sleep 1d & wait'""")
     (pid,) = node.settled().values()
