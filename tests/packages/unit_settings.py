@@ -192,7 +192,7 @@ def test_failed_restart_is_a_problem(server):
     assert server.run("systemctl restart supervisord@old")[0] == 1
     server.wait("swarmd status old; [ $? = 4 ]", 60)
     assert "systemctl status supervisord@old" in " ".join(server.run("swarmd status")[1].split())
-    assert server.run("timeout 60 swarmd start old")[0] == 1
+    assert [server.run("timeout 60 swarmd start old")[0] for _ in range(2)] == [1, 1]
     configure(server, "old", "[Service]\nRuntimeDirectory=old\n")
     server.check("swarmd start old")
 

@@ -192,6 +192,9 @@ class Gates:
                 name = self._unit(stack).name
                 with contextlib.suppress(UnavailableError):  # this resets its start limit
                     await asyncio.to_thread(systemctl, "reset-failed", "--", name)
+                if known := self._stacks.get(stack):  # so that another failure is a new report
+                    known.has_failed_unit = False
+                    known.retry_held()
                 await asyncio.to_thread(systemctl, "start", "--no-block", "--", name)
 
     async def run(self) -> None:
@@ -244,11 +247,12 @@ class Gates:
 
     def _find_refusal(self, stack: _Stack, gate: Gate, phase: Phase) -> str:
         """Return why a stack is at rest although nobody may have wanted that, or ""."""
-        if phase in _AT_REST and (loss := self._describe_loss(stack.name)):
-            return loss
-        if phase is Phase.STOPPED and stack.has_failed_unit and not gate.note:
-            return f"its unit has failed; see `systemctl status {self._unit(stack.name).name}`"
-        return gate.note if phase is Phase.STOPPED else ""
+        if phase not in _AT_REST:
+            return ""
+        note = gate.note if phase is Phase.STOPPED else ""
+        if stack.has_failed_unit and not note:
+            note = f"its unit has failed; see `systemctl status {self._unit(stack.name).name}`"
+        return self._describe_loss(stack.name) or note
 
     def _describe_loss(self, stack: str) -> str:
         unit = StackUnit.read(self._state_dir, stack) if self._gate(stack).has_unit else None

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from swarmd import api
-from swarmd.api import supervisor_programs, tasks
+from swarmd.api import supervisor_programs, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
@@ -34,9 +34,13 @@ def describe_hold(tx: ReadTx, service: api.Service) -> str:
 
 def find_refusal(tx: ReadTx, service: api.Service, since: float) -> str:
     """Return why the node has refused to start the service's stack since a time, or ""."""
-    own = tx.tasks.find(by.service(service.id)) if supervisor_programs.rank_of(service) else ()
+    if (rank := supervisor_programs.rank_of(service)) is None:
+        return ""
+    # A start does not change the waiting task of an endpoint, so only its node can have.
     statuses = (
-        task.status for task in own if tasks.is_wanted(task) and tasks.created(task) > since
+        task.status
+        for task in filter(tasks.is_wanted, tx.tasks.find(by.service(service.id)))
+        if times.seconds(task.meta.created_at if rank.is_program else task.meta.updated_at) > since
     )
     return next(filter(None, map(TaskCondition.STACK_REFUSED.detail, statuses)), "")
 
