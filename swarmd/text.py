@@ -1,4 +1,4 @@
-"""Decode text from files and terminals."""
+"""Decode and check text from files and terminals."""
 
 import codecs
 import re
@@ -22,6 +22,11 @@ class NotTextError(ValueError):
     def __init__(self, line: int) -> None:
         super().__init__(f"line {line} is not UTF-8 text: save the file as UTF-8")
         self.line = line
+
+
+NAME: Final = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9_-]*[A-Za-z0-9])?")
+"""The name of a service or a network. This form avoids catastrophic backtracking."""
+NAME_RULE: Final = "letters and digits, with - and _ only between them"
 
 
 def is_unicode(text: str) -> bool:

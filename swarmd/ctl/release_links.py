@@ -56,6 +56,11 @@ def resolve(path: Path) -> Path:
     return Path(os.path.realpath(path))  # never raises, unlike Path.resolve
 
 
+def leads_to(text: str, directory: Path | str) -> bool:
+    """Return whether a stored path names the directory now. An empty or relative one does not."""
+    return text.startswith("/") and os.path.realpath(text) == os.path.realpath(directory)
+
+
 def has_link(path: Path) -> bool:
     return resolve(path) != Path(os.path.normpath(path))
 

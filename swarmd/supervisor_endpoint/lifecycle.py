@@ -105,7 +105,7 @@ class Lifecycle:
                 remove_tree(self._gate.directory)
         elif record and all(map(stopping.is_off, specs.values())):
             gate.close()
-            # The holder exits by itself, but Restart=always would undo that.
+            # The unit's main process now exits, but Restart=always would start it again.
             systemctl("stop", "--no-block", "--", record.name)
 
     def _follow_gate(self) -> None:

@@ -31,12 +31,11 @@ from swarmd.ctl.compose.objects import (
     stack_labels,
 )
 from swarmd.ctl.compose.project import LoadContext, Project
+from swarmd.text import NAME, NAME_RULE
 
 _NANO: Final = 10**9
 _WORLD_READABLE: Final = 0o444
 _MAX_NAME_LENGTH: Final = 63
-NAME: Final = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9_-]*[A-Za-z0-9])?")
-NAME_RULE: Final = "letters and digits, with - and _ only between them"
 _Condition: Final = api.RestartPolicy.RestartCondition
 _CONDITIONS: Final = {
     "none": _Condition.NONE,

@@ -24,8 +24,9 @@ from swarmd.ctl.compose.objects import (
     used_networks,
 )
 from swarmd.ctl.compose.project import LoadContext, Project
-from swarmd.ctl.compose.services import NAME, NAME_RULE, has_build, service_spec, working_dir
+from swarmd.ctl.compose.services import has_build, service_spec, working_dir
 from swarmd.errors import InvalidArgumentError
+from swarmd.text import NAME, NAME_RULE
 
 _KINDS: Final = ("network", "secret", "config")
 

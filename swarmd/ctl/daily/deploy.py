@@ -1,7 +1,7 @@
 """The `deploy` command."""
 
 import contextlib
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,7 +21,7 @@ from swarmd.ctl.completion import complete_files
 from swarmd.ctl.compose import other_formats, variables
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.daily import optional_files, stack_names
-from swarmd.ctl.release_links import describe_stale_shell
+from swarmd.ctl.release_links import describe_stale_shell, leads_to
 from swarmd.ctl.rollout.options import Options, deployment_options
 from swarmd.ctl.settings import current_settings
 from swarmd.ctl.stacks import attempts
@@ -132,6 +132,7 @@ class _Project:
     finds_override: bool
     dry_run: bool
     options: Options
+    _histories: dict[str, ListStackRevisionsResponse] = field(default_factory=dict)
 
     async def resolve(self, sources: Sources) -> tuple[str, Sources, FileChoices | None]:
         """Return the stack's name, its sources, and its choices if they have changed."""
@@ -185,12 +186,14 @@ class _Project:
         return {stack: (await self._history(stack)).directory for stack in stacks}
 
     async def _is_from(self, stack: str, sources: Sources) -> bool:
-        return stack_names.is_same((await self._history(stack)).directory, sources.directory)
+        return leads_to((await self._history(stack)).directory, sources.directory)
 
     async def _history(self, stack: str) -> ListStackRevisionsResponse:
-        request = ListStackRevisionsRequest(name=stack)
-        response = await if_supported(self.control.releases.ListStackRevisions(request))
-        return response or ListStackRevisionsResponse()
+        if stack not in self._histories:
+            request = ListStackRevisionsRequest(name=stack)
+            response = await if_supported(self.control.releases.ListStackRevisions(request))
+            self._histories[stack] = response or ListStackRevisionsResponse()
+        return self._histories[stack]
 
 
 def _declared_name(sources: Sources) -> str:

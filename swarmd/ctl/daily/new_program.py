@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import shlex
 import shutil
 from collections.abc import Mapping, Sequence
@@ -15,14 +14,14 @@ from swarmd.ctl.json_client import Manager
 from swarmd.ctl.json_messages import Fields, GetStartedProgramResponse
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_lines, echo_wrapped, warn_wrapped, wrap_text
+from swarmd.ctl.release_links import leads_to
 from swarmd.errors import AlreadyExistsError, InvalidArgumentError, UnimplementedError
 from swarmd.rpc.local_socket import invoking_user
-from swarmd.text import is_unicode
+from swarmd.text import NAME, NAME_RULE, is_unicode
 
 UNBUFFERED: Final = {"PYTHONUNBUFFERED": "1"}
 _MONITOR: Final = "2s"  # how long a start or restart waits to see that the program keeps running
 _MAX_VARIABLES: Final = 8
-_NAME: Final = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9_-]*[A-Za-z0-9])?")
 
 
 class _Annotations(TypedDict):
@@ -66,12 +65,9 @@ class NewProgram:
         self._keeps_path = False
         self._user = invoking_user()
         self._directory = _choose_directory(workdir)
-        if not _NAME.fullmatch(name):
-            example = "-".join(_NAME.findall(name)) or "site"
-            raise InvalidArgumentError(
-                f"invalid name {name!a}: use letters and digits, with - and _ only between them,"
-                f" as in {example}"
-            )
+        if not NAME.fullmatch(name):
+            example = "-".join(NAME.findall(name)) or "site"
+            raise InvalidArgumentError(f"invalid name {name!a}: use {NAME_RULE}, as in {example}")
         for text in (self._directory, *command):
             if not is_unicode(text):
                 raise InvalidArgumentError(f"{text!a} is not UTF-8 text")
@@ -88,13 +84,13 @@ class NewProgram:
         user, _, directory = self.current.started_by.partition(":")
         spec: Spec = json.loads(self.current.spec_json)
         stored = spec["task"]["container"].get("dir", "")
-        is_here = _is_same(directory, self._directory) or _is_same(stored, self._directory)
+        is_here = leads_to(directory, self._directory) or leads_to(stored, self._directory)
         if user != self._user or not is_here:
             raise AlreadyExistsError(
                 f"{self.name} already exists, and was started by {user} in {directory}: repeat"
                 f" this there, choose another name, or remove it with `swarmd rm {self.name}`"
             )
-        if not release_links.has_link(Path(self._directory)) and _is_same(stored, self._directory):
+        if not release_links.has_link(Path(self._directory)) and leads_to(stored, self._directory):
             self._directory = stored  # a relative command keeps leading through the link
         self._old_path = read_variables(spec).get("PATH")
         return spec
@@ -263,11 +259,7 @@ def _choose_directory(workdir: str) -> str:
     if warning := release_links.describe_stale_shell():
         warn_wrapped(warning)
     directory = str(release_links.working_directory())
-    return workdir if _is_same(workdir, directory) else directory
-
-
-def _is_same(path: str, directory: str) -> bool:
-    return path.startswith("/") and os.path.realpath(path) == os.path.realpath(directory)
+    return workdir if leads_to(workdir, directory) else directory
 
 
 def _describe_missing(name: str) -> str:

@@ -10,7 +10,7 @@ from pathlib import Path
 from swarmd.ctl import release_links
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import warn_wrapped
-from swarmd.ctl.release_links import are_releases, has_link, resolve
+from swarmd.ctl.release_links import are_releases, has_link, leads_to, resolve
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 
 
@@ -26,16 +26,12 @@ def is_links_name(name: str, directory: Path) -> bool:
     return name == of_directory(directory) != of_directory(resolve(directory))
 
 
-def is_same(text: str, directory: Path) -> bool:
-    return bool(text) and resolve(Path(text)) == resolve(directory)
-
-
 def choose(directory: Path, stacks: Mapping[str, str]) -> str:
     """Return the directory's stack, or a name for a new one. Raise SwarmError if that is unsafe."""
     name, copies = of_directory(directory), _find_copies(directory, stacks)
     if name in copies:
         return name
-    here = [stack for stack in copies if is_same(stacks[stack], directory)]
+    here = [stack for stack in copies if leads_to(stacks[stack], directory)]
     for stack in here:
         if _has_default_name(stack, Path(stacks[stack])):
             return stack
@@ -75,7 +71,7 @@ def _find_copies(directory: Path, stacks: Mapping[str, str]) -> list[str]:
     return [
         stack
         for stack, text in sorted(stacks.items())
-        if is_same(text, directory) or (text and are_releases(Path(text), directory))
+        if leads_to(text, directory) or (text and are_releases(Path(text), directory))
     ]
 
 

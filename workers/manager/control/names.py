@@ -5,11 +5,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.errors import InvalidArgumentError
+from swarmd.text import NAME
 
 _MAX_DNS_LABEL_LENGTH: Final = 63
 _MAX_FILE_NAME_LENGTH: Final = 64
-# These patterns avoid catastrophic backtracking.
-_DNS_LABEL: Final = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9_-]*[A-Za-z0-9])?")
+# This pattern avoids catastrophic backtracking.
 _FILE_NAME: Final = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9_.-]*[A-Za-z0-9])?")
 
 
@@ -18,7 +18,7 @@ def check_dns_name(annotations: api.Annotations) -> None:
     name = annotations.name
     if not name:
         raise InvalidArgumentError("meta: name must be provided")
-    if not _DNS_LABEL.fullmatch(name):
+    if not NAME.fullmatch(name):
         raise InvalidArgumentError("name must be valid as a DNS name component")
     if len(name) > _MAX_DNS_LABEL_LENGTH:
         raise InvalidArgumentError(f"name must be {_MAX_DNS_LABEL_LENGTH} characters or fewer")
