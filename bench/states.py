@@ -13,7 +13,7 @@ from swarmd.api.protos.states_pb2 import ListStatesRequest
 from swarmd.clock import SystemClock
 from swarmd.store import MemoryBackend, Store, WriteTx
 from workers.manager.orchestrators import new_task
-from workers.manager.states.server import StatesApi
+from workers.manager.reports.states import StatesApi
 
 
 @click.command()

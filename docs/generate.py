@@ -27,8 +27,8 @@ from swarmd.store import Store
 from swarmd.store.memory import MemoryBackend
 from swarmd.store.quota import QuotaUsage
 from workers.common.metrics import task_metrics
-from workers.manager.monitoring.metrics import ServiceCounters, StoreCollector
 from workers.manager.orchestrators import versions
+from workers.manager.reports.monitoring.metrics import ServiceCounters, StoreCollector
 from workers.simulation.__main__ import main as simulation
 
 REFERENCE_DIR: Final = Path(__file__).parent / "reference"

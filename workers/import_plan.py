@@ -31,8 +31,8 @@ from workers.agent.executors.docker.description import NETWORK_DRIVERS
 from workers.agent.networks.overlay import encryption, host_description
 from workers.agent.networks.overlay.kernel import Kernel
 from workers.agent.session.description import describe_host
-from workers.manager.ipam import subnets
-from workers.manager.maintenance import forecast, pairing, transfer_forecast
+from workers.manager.common.ipam import subnets
+from workers.manager.features.maintenance import forecast, pairing, transfer_forecast
 from workers.manager.orchestrators import actions, global_services, replicated, transfers
 
 _ENGINE_ID: Final = "local-engine"

@@ -17,8 +17,8 @@ from swarmd.state.state_dir import StateDir
 from tests.support.etcd import skip_reason
 from tests.support.paths import ROOT
 from tests.support.store_migration import open_store, read_counter
-from workers.manager.quorum.addresses import AddressBook
-from workers.manager.quorum.startup import open_quorum
+from workers.manager.membership.quorum.addresses import AddressBook
+from workers.manager.membership.quorum.startup import open_quorum
 
 pytestmark = [
     pytest.mark.faults,

@@ -2,7 +2,7 @@
 
 import contextlib
 
-from workers.manager.gossip import lzw, messages
+from workers.manager.features.gossip import lzw, messages
 
 _MEMBERS = b"\x06\x81\xa5Nodes\x01\x83\xa4Name\xd9\x01a\xa4Addr\xa4\x0a\0\0\x01\xa5State\xd0\0"
 _CODES = [256, *_MEMBERS, 257]  # clear, literals, end

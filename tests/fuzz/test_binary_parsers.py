@@ -4,8 +4,8 @@ import pytest
 
 from tests.fuzz import gossip, http2, netlink
 from tests.fuzz.run import mutations
-from workers.manager.gossip import messages
-from workers.manager.gossip.msgpack import Reader
+from workers.manager.features.gossip import messages
+from workers.manager.features.gossip.msgpack import Reader
 
 
 @pytest.mark.timeout(600)

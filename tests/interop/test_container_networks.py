@@ -22,7 +22,7 @@ from swarmd.store import SqliteBackend, Store
 from tests.interop.docker_hosts import DockerHost, docker_host
 from tests.support.cluster import wait
 from tests.support.networks import Lan, NetNode, lan
-from workers.manager.key_manager import KeyManager
+from workers.manager.membership.key_manager import KeyManager
 
 pytestmark = pytest.mark.interop
 

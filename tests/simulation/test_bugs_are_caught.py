@@ -30,9 +30,16 @@ from workers.agent.networks.ingress.mesh import RoutingMesh
 from workers.agent.tasks.local_restarts import LocalRestarts
 from workers.agent.tasks.task_manager import TaskManager
 from workers.agent.tasks.task_record import TaskRecord
-from workers.manager.alerts import outages as alert_outages
+from workers.manager.common.history import migrations, secret_rotation, stack_history
+from workers.manager.common.ipam import address_pool, subnets
+from workers.manager.common.placement import (
+    affinity,
+    data_homes,
+    exclusive,
+    loss_policy,
+    unfinished_updates,
+)
 from workers.manager.control import restore, service_writes, services
-from workers.manager.data import inventory, move_steps
 from workers.manager.deployments import (
     changes,
     excuses,
@@ -43,14 +50,13 @@ from workers.manager.deployments import (
     tracking,
 )
 from workers.manager.dispatcher import assignments, status_updates
-from workers.manager.gc import reaper
-from workers.manager.history import migrations, secret_rotation, stack_history
-from workers.manager.ipam import address_pool, subnets
-from workers.manager.maintenance import forecast, rebalance
+from workers.manager.features.data import inventory, move_steps
+from workers.manager.features.maintenance import forecast, rebalance
 from workers.manager.orchestrators import (
     job_plan,
     move_plan,
     new_task,
+    reaper,
     reloads,
     run_plan,
     start_order,
@@ -58,15 +64,9 @@ from workers.manager.orchestrators import (
     versions,
 )
 from workers.manager.orchestrators.replica_restarts import breaker_rules, governor, restart_policy
-from workers.manager.placement import (
-    affinity,
-    data_homes,
-    exclusive,
-    loss_policy,
-    unfinished_updates,
-)
+from workers.manager.reports import states as cache
+from workers.manager.reports.alerts import outages as alert_outages
 from workers.manager.scheduler import filters
-from workers.manager.states import cache
 from workers.simulation import node_loss as simulated
 from workers.simulation import specs
 from workers.simulation.guard import SimulatedGuard

@@ -10,7 +10,7 @@ from swarmd.api import tasks
 from swarmd.api.lifecycle import moves
 from swarmd.api.protos.maintenance_pb2 import RebalanceRequest
 from tests.simulation.interrupted import FAULTS, START_FIRST, InterruptedScenario, spec
-from workers.manager.maintenance.server import MaintenanceApi
+from workers.manager.features.maintenance.server import MaintenanceApi
 from workers.manager.orchestrators import move_plan
 
 Availability = api.NodeSpec.Availability

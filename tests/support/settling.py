@@ -6,7 +6,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.lifecycle import moves
-from workers.manager.placement.dirty import is_dirty
+from workers.manager.common.placement.dirty import is_dirty
 
 _Update: Final = api.UpdateStatus.UpdateState
 _ACTIVE: Final = {_Update.UPDATING, _Update.ROLLBACK_STARTED}

@@ -32,8 +32,8 @@ from swarmd.store import Store, WriteTx
 from swarmd.store.etcd import EtcdBackend, EtcdClient, EtcdLease
 from swarmd.system.etcd_program import find_etcd
 from workers.etcd.command import command_line
-from workers.manager.quorum.migration import StoreMigration
-from workers.manager.startup.encrypted_store import open_backend
+from workers.manager.membership.quorum.migration import StoreMigration
+from workers.manager.membership.startup.encrypted_store import open_backend
 
 _OBJECT_COUNT = 600  # requires more than one migration transaction
 _OPEN_EVENT = "open"  # a directory must be opened to be synced

@@ -32,8 +32,8 @@ from swarmd.system.supervisor_loop import run_loop
 from tests.support import builders
 from tests.unit.agent.executors.supervisor.settings import SETTINGS
 from tests.unit.agent.tasks.node import Node, complete, incremental
+from tests.unit.manager.common.history.releases import client
 from tests.unit.manager.deployments.stacks import Stacks
-from tests.unit.manager.history.releases import client
 from tests.unit.manager.orchestrators.cluster import Cluster, State, _is_loop_idle
 from workers.agent.executors.supervisor.plugin.groups import TaskGroups
 from workers.agent.executors.supervisor.plugin.task import TaskProcess

@@ -14,7 +14,8 @@ _MAX_REQUEST_BYTES: Final = 8 << 20
 _MAX_ELECTION_MS: Final = 50_000  # etcd refuses to start with a longer timeout
 _SNAPSHOT_COUNT: Final = 10_000  # frequent snapshots save memory and startup time
 # A manager that falls further behind must reload the store. Deploying 10,000 tasks takes 200
-# revisions and 12 MiB. Fewer are retained near the quota (workers.manager.quorum.maintenance).
+# revisions and 12 MiB. Fewer are retained near the quota
+# (workers.manager.membership.quorum.maintenance).
 _RETAINED_REVISIONS: Final = 20_000
 
 
@@ -41,7 +42,8 @@ def command_line(etcd: str, config: NodeConfig, quorum: QuorumFile) -> list[str]
         "max-request-bytes": str(_MAX_REQUEST_BYTES),
         "quota-backend-bytes": str(backend_quota_bytes(config.quota_backend_bytes)),
         # etcd's check delays every membership change until the cluster has been stable for five
-        # seconds. The leader checks changes of voters itself (workers.manager.quorum.members).
+        # seconds. The leader checks changes of voters itself
+        # (workers.manager.membership.quorum.members).
         "strict-reconfig-check": "false",
         "auto-compaction-mode": "revision",
         "auto-compaction-retention": str(_RETAINED_REVISIONS),

@@ -8,5 +8,5 @@ The desired state flows from the control API to the agents, and task status flow
 
 Components never call each other. They communicate by watching and updating the store. Every manager
 serves the API, but only the holder of the leader lease runs the components listed in
-`components.leader_components`.
+`wiring.components.leader_components`.
 """

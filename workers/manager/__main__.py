@@ -18,16 +18,16 @@ from swarmd.store.etcd import EtcdClient
 from swarmd.store.write_buffer import WriteBuffer
 from swarmd.system.etcd_program import find_etcd
 from workers.common.program import run_worker
-from workers.manager.addresses import AdvertiseAddress
-from workers.manager.manager import Manager
-from workers.manager.quorum.addresses import AddressBook
-from workers.manager.quorum.modes import ManagerMode, QuorumMode, StandaloneMode
-from workers.manager.quorum.startup import open_quorum, shared_backend
-from workers.manager.startup.bootstrap import bootstrap
-from workers.manager.startup.encrypted_store import open_backend
-from workers.manager.startup.locked import wait_unlocked
-from workers.manager.startup.option_warnings import option_status
-from workers.manager.startup.ports import Ports
+from workers.manager.membership.addresses import AdvertiseAddress
+from workers.manager.membership.quorum.addresses import AddressBook
+from workers.manager.membership.quorum.modes import ManagerMode, QuorumMode, StandaloneMode
+from workers.manager.membership.quorum.startup import open_quorum, shared_backend
+from workers.manager.membership.startup.bootstrap import bootstrap
+from workers.manager.membership.startup.encrypted_store import open_backend
+from workers.manager.membership.startup.locked import wait_unlocked
+from workers.manager.membership.startup.option_warnings import option_status
+from workers.manager.membership.startup.ports import Ports
+from workers.manager.wiring.manager import Manager
 
 log = get_logger(__name__)
 

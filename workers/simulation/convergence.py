@@ -13,7 +13,7 @@ from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.releases import canaries
 from swarmd.api.runtime import replica_data
-from workers.manager.placement.dirty import is_dirty
+from workers.manager.common.placement.dirty import is_dirty
 from workers.simulation import coverage, maintenance, model
 from workers.simulation.invariants import describe_task
 from workers.simulation.model import ClusterModel

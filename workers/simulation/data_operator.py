@@ -15,7 +15,7 @@ from swarmd.concurrency import wait_any
 from swarmd.errors import SwarmError
 from swarmd.store.backend import Snapshot
 from swarmd.store.takeover import take_over
-from workers.manager.placement import data_records
+from workers.manager.common.placement import data_records
 from workers.simulation.data_checks import DataChecks
 from workers.simulation.host import Host
 from workers.simulation.leader import SimulatedManager

@@ -12,15 +12,15 @@ from swarmd.concurrency import OwnedTasks
 from swarmd.errors import SwarmError
 from swarmd.store import Store, WriteTx
 from swarmd.store.faults import Faults
-from workers.manager.alerts.monitor import AlertMonitor
-from workers.manager.components import leader_components
 from workers.manager.control.server import ControlServicer
-from workers.manager.data.node_client import NodeClient
-from workers.manager.data.server import DataApi
 from workers.manager.deployments.runner import DeploymentRunner
-from workers.manager.discovery.server import DiscoveryApi
 from workers.manager.dispatcher.server import Dispatcher
-from workers.manager.leadership import Component, Leadership
+from workers.manager.features.data.node_client import NodeClient
+from workers.manager.features.data.server import DataApi
+from workers.manager.features.discovery.server import DiscoveryApi
+from workers.manager.membership.leadership import Component, Leadership
+from workers.manager.reports.alerts.monitor import AlertMonitor
+from workers.manager.wiring.components import leader_components
 from workers.simulation.clock import SimulatedClock
 from workers.simulation.deployment_checks import DeploymentChecker
 from workers.simulation.disk import Disk, SimulatedBackend

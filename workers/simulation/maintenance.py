@@ -18,9 +18,9 @@ from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.store import Store
-from workers.manager.maintenance import forecast
-from workers.manager.maintenance.server import MaintenanceApi
-from workers.manager.placement.dirty import is_dirty
+from workers.manager.common.placement.dirty import is_dirty
+from workers.manager.features.maintenance import forecast
+from workers.manager.features.maintenance.server import MaintenanceApi
 from workers.simulation import coverage, model
 from workers.simulation.invariants import Violations, describe_task
 from workers.simulation.model import ClusterModel

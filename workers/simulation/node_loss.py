@@ -14,7 +14,7 @@ from swarmd.api.settings import options
 from swarmd.api.settings.option_types import NodeLoss
 from swarmd.api.task_labels import TaskLabel, predecessor_id
 from swarmd.store import Created, ReadTx, Updated
-from workers.manager.placement import fit
+from workers.manager.common.placement import fit
 from workers.simulation import coverage
 from workers.simulation.engine import Process
 from workers.simulation.invariants import Violations, describe_task

@@ -8,7 +8,7 @@ from swarmd.api.lifecycle.dependencies import Condition
 from swarmd.api.releases import canaries
 from swarmd.api.settings.options import Scope
 from swarmd.api.task_labels import TaskLabel
-from workers.manager.placement.dirty import is_dirty
+from workers.manager.common.placement.dirty import is_dirty
 from workers.simulation import coverage, model
 from workers.simulation.invariants import Violations, describe_task
 from workers.simulation.model import ClusterModel

@@ -11,7 +11,7 @@ from swarmd.api.labels import CRON
 from swarmd.api.networks import NODES
 from swarmd.api.scheduling import resources
 from swarmd.api.settings import options
-from workers.manager.ipam.subnets import VXLAN_IDS
+from workers.manager.common.ipam.subnets import VXLAN_IDS
 from workers.simulation import node_loss, timing
 from workers.simulation.engine import PORT
 

@@ -9,7 +9,7 @@ from swarmd.api.jobs import runs
 from swarmd.api.replicas.state import State
 from swarmd.api.replicas.summary import Summary
 from swarmd.store import Store, by
-from workers.manager.states.cache import StateCache
+from workers.manager.reports.states import StateCache
 from workers.simulation import coverage, model
 from workers.simulation.engine import Process
 from workers.simulation.model import ClusterModel

@@ -1,6 +1,6 @@
 """Parse placement constraints of the form KEY==VALUE or KEY!=VALUE.
 
-workers.manager.placement.constraints evaluates them against nodes.
+workers.manager.common.placement.constraints evaluates them against nodes.
 """
 
 import re

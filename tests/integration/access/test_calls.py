@@ -22,9 +22,9 @@ from swarmd.rpc.updates import update_object
 from swarmd.security.identity import UnixAccount
 from tests.fakes.in_process_manager import in_process_manager
 from tests.support.role_client import METHODS, VALUE, Client
-from workers.manager.access import audit, grants, methods
-from workers.manager.access.permissions import Permissions
-from workers.manager.access.responses import Filter
+from workers.manager.control.access import audit, grants, methods
+from workers.manager.control.access.permissions import Permissions
+from workers.manager.control.access.responses import Filter
 
 
 @pytest.fixture

@@ -23,7 +23,7 @@ from tests.support import builders, store_helpers
 from tests.unit.manager.control.calls import SingleManager
 from workers.manager.control.pages import PagesServicer
 from workers.manager.control.server import ControlServicer
-from workers.manager.proxy.server import ProxyApi
+from workers.manager.features.proxy.server import ProxyApi
 
 
 class Swarm:

@@ -13,8 +13,8 @@ from swarmd.store.etcd import EtcdClient
 from tests.fakes.clock import FakeClock
 from tests.support.etcd import Member, Quorum
 from tests.unit.store.backends import LosableLease
-from workers.manager.quorum.addresses import AddressBook, AddressSync
-from workers.manager.quorum.members import Membership
+from workers.manager.membership.quorum.addresses import AddressBook, AddressSync
+from workers.manager.membership.quorum.members import Membership
 
 pytestmark = pytest.mark.timeout(120)
 

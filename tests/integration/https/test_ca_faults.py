@@ -14,7 +14,7 @@ from swarmd.security.certificates import key_pem
 from tests.support.acme import Pebble, pebble
 from tests.support.namespaces import enter_network_namespace
 from tests.support.networks import Lan
-from workers.manager.proxy import acme_client, certificates
+from workers.manager.features.proxy import acme_client, certificates
 
 NAME = "shop.test"
 

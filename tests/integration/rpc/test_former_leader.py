@@ -6,7 +6,7 @@ import pytest
 from grpc import aio
 
 from swarmd.errors import UnavailableError
-from workers.manager.quorum.joining import announce
+from workers.manager.membership.quorum.joining import announce
 
 
 @pytest.fixture

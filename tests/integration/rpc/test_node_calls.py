@@ -32,8 +32,8 @@ from tests.fakes.clock import FakeClock
 from tests.integration.rpc.probe import CALLERS, SERVER_CERTIFICATES
 from tests.support import builders
 from workers.agent.calls.server import CallServer
-from workers.manager.node_calls import shares
-from workers.manager.node_calls.server import ANSWER_TIMEOUT_SECONDS, NodeCallRelay
+from workers.manager.relays.node_calls import shares
+from workers.manager.relays.node_calls.server import ANSWER_TIMEOUT_SECONDS, NodeCallRelay
 
 CHUNK = bytes(64 << 10)
 MAX_BUFFERED_CHUNKS = 200

@@ -30,11 +30,11 @@ from workers.agent.certificates.enrollment import enroll
 from workers.agent.certificates.renewal import Renewal
 from workers.agent.remotes import Remotes
 from workers.common.dialer import Dialer
-from workers.manager.ca.server import CAServer
-from workers.manager.ca.signer import Signer
-from workers.manager.quorum.addresses import AddressBook
-from workers.manager.quorum.server import QuorumServicer
-from workers.manager.startup.bootstrap import new_cluster
+from workers.manager.membership.ca.server import CAServer
+from workers.manager.membership.ca.signer import Signer
+from workers.manager.membership.quorum.addresses import AddressBook
+from workers.manager.membership.quorum.server import QuorumServicer
+from workers.manager.membership.startup.bootstrap import new_cluster
 
 DAY = 86400.0
 RNG = random.Random(0)

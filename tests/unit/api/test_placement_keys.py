@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.scheduling.placement_keys import KEYS, find_mistakes, unmet
-from workers.manager.placement import constraints
+from workers.manager.common.placement import constraints
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ from swarmd.cli.preflight import check_start, parse_options
 from swarmd.node.option_warnings import option_warnings
 from swarmd.node.plan import NodeFacts
 from swarmd.state.state_dir import StateDir
-from workers.manager.startup import option_warnings as manager
+from workers.manager.membership.startup import option_warnings as manager
 
 
 @pytest.fixture

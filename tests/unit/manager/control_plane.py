@@ -13,8 +13,8 @@ from tests.unit.manager.dispatcher.agents import Agent, wait_running
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from tests.unit.manager.scheduler.cluster import node
 from workers.manager.dispatcher.server import Dispatcher
-from workers.manager.gc.reaper import Reaper
 from workers.manager.orchestrators.orchestrator import Orchestrator
+from workers.manager.orchestrators.reaper import Reaper
 from workers.manager.scheduler.scheduler import Scheduler
 
 Condition = api.RestartPolicy.RestartCondition

@@ -19,16 +19,16 @@ from tests.support import builders
 from tests.support.corruption import corrupt
 from tests.unit.manager.control_plane import ControlPlane, job, next_release, service
 from tests.unit.manager.dispatcher.agents import wait_running
-from workers.manager import cluster_settings
-from workers.manager.alerts import targets
-from workers.manager.alerts.server import AlertsApi
-from workers.manager.components import leader_components
-from workers.manager.condition.server import ConditionApi
-from workers.manager.discovery.server import DiscoveryApi
+from workers.manager.common import cluster_settings
 from workers.manager.dispatcher.server import Dispatcher
-from workers.manager.leadership import Leadership
-from workers.manager.monitoring.job_successes import JobSuccesses
-from workers.manager.monitoring.metrics import ServiceCounters, StoreCollector
+from workers.manager.features.discovery.server import DiscoveryApi
+from workers.manager.membership.leadership import Leadership
+from workers.manager.reports.alerts import targets
+from workers.manager.reports.alerts.server import AlertsApi
+from workers.manager.reports.condition.server import ConditionApi
+from workers.manager.reports.monitoring.job_successes import JobSuccesses
+from workers.manager.reports.monitoring.metrics import ServiceCounters, StoreCollector
+from workers.manager.wiring.components import leader_components
 
 pytestmark = pytest.mark.usefixtures("provokes_faults")
 BAD_RESTART = dict.fromkeys((labels.RESTART_ATTEMPT, labels.RESTART_FAILURES), "x")

@@ -11,7 +11,7 @@ from swarmd.migration import placement
 from swarmd.migration.adaptation import adapt
 from swarmd.migration.source_cluster import has_docker_workers
 from tests.support import builders
-from tests.unit.manager.maintenance.paired_cluster import VOLUME, container
+from tests.unit.manager.features.maintenance.paired_cluster import VOLUME, container
 from workers import import_plan
 
 OVERLAY = [("Network", "swarmd")]

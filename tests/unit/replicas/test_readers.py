@@ -18,12 +18,12 @@ from swarmd.ctl.views import explanations, states
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import store_helpers
-from tests.unit.manager.alerts.cluster import Cluster
+from tests.unit.manager.reports.alerts.cluster import Cluster
 from tests.unit.replicas.cases import CASES, NOW
-from workers.manager.alerts import targets
 from workers.manager.deployments import statuses
-from workers.manager.monitoring import metrics
-from workers.manager.states.server import StatesApi
+from workers.manager.reports.alerts import targets
+from workers.manager.reports.monitoring import metrics
+from workers.manager.reports.states import StatesApi
 from workers.web.dashboard import views
 
 PROBLEMS = (

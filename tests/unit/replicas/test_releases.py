@@ -8,10 +8,9 @@ from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.states_pb2 import ListStatesRequest
 from swarmd.api.releases import rollbacks
 from swarmd.errors import FailedPreconditionError
+from tests.unit.manager.common.history.releases import client, spec
 from tests.unit.manager.deployments.stacks import AFTER_MIGRATION, member, migration, report
-from tests.unit.manager.history.releases import client, spec
-from workers.manager.states.cache import StateCache
-from workers.manager.states.server import StatesApi
+from workers.manager.reports.states import StateCache, StatesApi
 
 
 async def state(plane, name="web"):

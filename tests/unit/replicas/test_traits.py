@@ -9,7 +9,7 @@ from swarmd.api.replicas import overlap, traits
 from swarmd.api.replicas.overlap import Occasion
 from swarmd.api.settings.options import OPTIONS
 from swarmd.api.task_labels import TaskLabel
-from workers.manager.placement import local_data
+from workers.manager.common.placement import local_data
 
 BIND = {"container": {"mounts": [{"type": "BIND", "source": "/srv", "target": "/srv"}]}}
 ALONE = "BY_DEFAULT HUNG CHILDREN"

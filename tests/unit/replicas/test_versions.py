@@ -9,9 +9,9 @@ from swarmd.api.task_labels import TaskLabel
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders, store_helpers
+from tests.unit.manager.common.history.releases import spec, version_of
 from tests.unit.manager.deployments.stacks import AFTER_MIGRATION, migration
-from tests.unit.manager.history.releases import spec, version_of
-from workers.manager.history import records
+from workers.manager.common.history import records
 from workers.manager.orchestrators import new_task, versions
 
 S, Update = api.TaskState, api.UpdateStatus

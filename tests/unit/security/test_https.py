@@ -21,7 +21,7 @@ from swarmd.ctl.client import registry
 from swarmd.security import external_ca, tls
 from workers.agent.executors.docker import engine
 from workers.common.engine_stream import EngineAddress
-from workers.manager.alerts import http_client
+from workers.manager.reports.alerts import http_client
 
 PEM = serialization.Encoding.PEM
 SECONDS = 30

@@ -4,6 +4,6 @@ The allocator moves a task from NEW to PENDING once its network resources are al
 needs no ports or networks bypasses it: the orchestrator moves that task to PENDING in the
 transaction that creates it, which saves a write.
 
-Subnets and addresses come from `workers.manager.ipam`. A network gets its subnet only when some
-node supports its driver. Until then, its tasks stay NEW with the reason in their status.
+Subnets and addresses come from `workers.manager.common.ipam`. A network gets its subnet only when
+some node supports its driver. Until then, its tasks stay NEW with the reason in their status.
 """

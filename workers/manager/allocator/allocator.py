@@ -35,10 +35,10 @@ from workers.manager.allocator.ports import (
     is_allocated,
     task_endpoint,
 )
-from workers.manager.guard import Guard
-from workers.manager.ipam import drivers, subnets
-from workers.manager.ipam.address_pool import AddressPool, NoAddressError
-from workers.manager.write_retry import WriteRetry
+from workers.manager.common.guard import Guard
+from workers.manager.common.ipam import drivers, subnets
+from workers.manager.common.ipam.address_pool import AddressPool, NoAddressError
+from workers.manager.common.write_retry import WriteRetry
 
 log = get_logger(__name__)
 

@@ -10,7 +10,7 @@ from swarmd.api.lifecycle import stopping
 from swarmd.api.networking import network_addresses
 from swarmd.store import Created, Deleted, Updated
 from swarmd.store.events import AnyChange
-from workers.manager.ipam import drivers, host_ranges
+from workers.manager.common.ipam import drivers, host_ranges
 
 
 def is_relevant_task_event(event: Any) -> bool:

@@ -20,8 +20,8 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.api.networking import private_networks
 from swarmd.errors import SwarmError
 from swarmd.store import ReadTx, WriteTx, by
-from workers.manager.ipam import drivers, subnets
-from workers.manager.ipam.address_pool import AddressPool
+from workers.manager.common.ipam import drivers, subnets
+from workers.manager.common.ipam.address_pool import AddressPool
 
 PREDEFINED_DRIVERS: Final[Mapping[str, str]] = {"bridge": "bridge", "host": "host", "none": "null"}
 """The driver of each predefined network, by network name."""

@@ -7,8 +7,8 @@ from swarmd.api import networks
 from swarmd.api.networking import network_addresses
 from swarmd.api.settings import kinds
 from swarmd.store import ReadTx, WriteTx, by
-from workers.manager.ipam import address_pool
-from workers.manager.ipam.address_pool import AddressPool
+from workers.manager.common.ipam import address_pool
+from workers.manager.common.ipam.address_pool import AddressPool
 
 _FEATURE: Final = "network.vip"
 

@@ -7,8 +7,8 @@ from swarmd.api.lifecycle.moves import slot_of, source_id
 from swarmd.api.releases import canaries, canary_health, revisions
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.store import ReadTx, WriteTx, by
-from workers.manager.placement.dirty import is_dirty
-from workers.manager.states.facts import facts_of
+from workers.manager.common.facts import facts_of
+from workers.manager.common.placement.dirty import is_dirty
 
 _State = api.UpdateStatus.UpdateState
 

@@ -10,7 +10,7 @@ from swarmd.api.runtime import images
 from swarmd.api.settings import options
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.store import ReadTx, by
-from workers.manager.ipam import drivers
+from workers.manager.common.ipam import drivers
 
 
 def check(tx: ReadTx, specs: Iterable[api.ServiceSpec], origin: api.Service.Origin) -> None:

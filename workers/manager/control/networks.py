@@ -1,9 +1,9 @@
 """Network handlers.
 
 A network gets its subnet at creation if a node supports its driver (see
-`workers.manager.ipam.drivers`). Otherwise it is only stored, and its services wait for it. Networks
-with other drivers, such as macvlan, are managed by each Docker Engine. The ingress network is used
-for published ports.
+`workers.manager.common.ipam.drivers`). Otherwise it is only stored, and its services wait for it.
+Networks with other drivers, such as macvlan, are managed by each Docker Engine. The ingress network
+is used for published ports.
 """
 
 import ipaddress
@@ -35,11 +35,11 @@ from swarmd.errors import (
     UnimplementedError,
 )
 from swarmd.store import WriteTx, by
+from workers.manager.common.ipam import drivers as overlay_drivers
+from workers.manager.common.ipam import subnets
 from workers.manager.control import filters, names
 from workers.manager.control.handlers import Context, Handlers, invalid_argument
 from workers.manager.control.port_checks import needs_ingress
-from workers.manager.ipam import drivers as overlay_drivers
-from workers.manager.ipam import subnets
 
 _QUARANTINE_SECONDS: Final = 60.0
 _IPAM_DRIVER: Final = "default"

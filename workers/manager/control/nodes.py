@@ -11,8 +11,8 @@ from swarmd.api.settings import option_support
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.rpc.forward import FORCE
 from swarmd.store import ReadTx, WriteTx, by, get_cluster
-from workers.manager import slots, votes
-from workers.manager.control import filters
+from workers.manager.common import slots
+from workers.manager.control import filters, votes
 from workers.manager.control.clusters import prune_blacklist
 from workers.manager.control.handlers import (
     Context,

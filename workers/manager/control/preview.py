@@ -11,12 +11,12 @@ from swarmd.api import services, tasks
 from swarmd.api.protos.revisions_pb2 import GetPreviewRequest, GetPreviewResponse, RevisionNote
 from swarmd.errors import InvalidArgumentError, SwarmError
 from swarmd.store import Store, WriteTx, by
+from workers.manager.common.history.stack_history import stack_of
+from workers.manager.common.placement import local_data
+from workers.manager.common.placement.data_changes import DataChanges
+from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.control import domain_checks, env_formats, service_writes
 from workers.manager.control.service_checks import check_service_spec
-from workers.manager.history.stack_history import stack_of
-from workers.manager.placement import local_data
-from workers.manager.placement.data_changes import DataChanges
-from workers.manager.placement.dirty import is_dirty
 
 
 class _Abandon(Exception):  # noqa: N818 - not an error

@@ -13,11 +13,7 @@ from swarmd.api.settings import kinds
 from swarmd.clock import Clock
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import ReadTx, Store, WriteTx
-from workers.manager.control import canary_rules, preview, restore, service_writes, stack_targets
-from workers.manager.control.handlers import Context, invalid_argument
-from workers.manager.control.service_checks import check_service_spec
-from workers.manager.control.service_writes import get_service
-from workers.manager.history import (
+from workers.manager.common.history import (
     recording,
     retention,
     secret_rotation,
@@ -25,6 +21,10 @@ from workers.manager.history import (
     stack_history,
     verdict,
 )
+from workers.manager.control import canary_rules, preview, restore, service_writes, stack_targets
+from workers.manager.control.handlers import Context, invalid_argument
+from workers.manager.control.service_checks import check_service_spec
+from workers.manager.control.service_writes import get_service
 
 
 class ReleasesApi(ReleasesServicer):

@@ -19,11 +19,7 @@ from swarmd.api.releases import _builds, revisions
 from swarmd.api.replicas.releases import has_release
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmError
 from swarmd.store import ReadTx, WriteTx, by
-from workers.manager.access import restores
-from workers.manager.access.permissions import RefusedError
-from workers.manager.control import domain_checks, service_writes
-from workers.manager.control.handlers import MissingError
-from workers.manager.history import (
+from workers.manager.common.history import (
     builds,
     deleted_uploads,
     migrations,
@@ -34,7 +30,11 @@ from workers.manager.history import (
     stack_history,
     verdict,
 )
-from workers.manager.placement import affinity, data_records, fit
+from workers.manager.common.placement import affinity, data_records, fit
+from workers.manager.control import domain_checks, service_writes
+from workers.manager.control.access import restores
+from workers.manager.control.access.permissions import RefusedError
+from workers.manager.control.handlers import MissingError
 
 
 def find_problem(tx: ReadTx, revision: Revision | None) -> str:

@@ -11,10 +11,10 @@ from swarmd.errors import (
     SwarmError,
 )
 from swarmd.store import WriteTx, by
+from workers.manager.common.history import secret_rotation
 from workers.manager.control import filters, names, payloads
 from workers.manager.control.handlers import Context, Handlers, MissingError, invalid_argument
 from workers.manager.control.references import check_unused, find_users
-from workers.manager.history import secret_rotation
 
 
 class Secrets(Handlers):

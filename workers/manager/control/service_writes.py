@@ -26,18 +26,7 @@ from swarmd.rpc import origin
 from swarmd.rpc.sockets import user_name
 from swarmd.store import ReadTx, WriteTx, by
 from swarmd.store.transaction import MAX_BYTES
-from workers.manager.access import restores
-from workers.manager.access.permissions import Permissions
-from workers.manager.control import (
-    canary_rules,
-    env_formats,
-    spec_checks,
-)
-from workers.manager.control.handlers import Context
-from workers.manager.control.service_checks import (
-    check_service_spec,
-)
-from workers.manager.history import (
+from workers.manager.common.history import (
     builds,
     migrations,
     record_creation,
@@ -45,7 +34,18 @@ from workers.manager.history import (
     stack_history,
     verdict,
 )
-from workers.manager.placement import unfinished_updates
+from workers.manager.common.placement import unfinished_updates
+from workers.manager.control import (
+    canary_rules,
+    env_formats,
+    spec_checks,
+)
+from workers.manager.control.access import restores
+from workers.manager.control.access.permissions import Permissions
+from workers.manager.control.handlers import Context
+from workers.manager.control.service_checks import (
+    check_service_spec,
+)
 
 _SERVICE_OVERHEAD_BYTES: Final = 1_024  # reserved for fields other than the specs
 _State = api.UpdateStatus.UpdateState

@@ -12,6 +12,7 @@ from swarmd.api.runtime import images, replica_data
 from swarmd.api.settings import option_support, options
 from swarmd.errors import FailedPreconditionError, UnimplementedError
 from swarmd.store import WriteTx
+from workers.manager.common.ipam import drivers
 from workers.manager.control import (
     domain_checks,
     port_checks,
@@ -19,7 +20,6 @@ from workers.manager.control import (
     service_checks,
     socket_checks,
 )
-from workers.manager.ipam import drivers
 
 
 @dataclass(frozen=True, slots=True)

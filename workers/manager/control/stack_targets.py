@@ -8,8 +8,8 @@ from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRev
 from swarmd.api.releases import revisions
 from swarmd.errors import FailedPreconditionError
 from swarmd.store import ReadTx
+from workers.manager.common.history import secret_rotation, stack_history
 from workers.manager.control import restore
-from workers.manager.history import secret_rotation, stack_history
 
 
 def choose(tx: ReadTx, history: StackHistory) -> int:

@@ -6,9 +6,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.errors import InvalidArgumentError, UnimplementedError
+from workers.manager.common.placement import constraints
 from workers.manager.control import container_checks
 from workers.manager.control.durations import nanos
-from workers.manager.placement import constraints
 
 _MIN_NANO_CPUS: Final = 1_000_000
 _MIN_MEMORY_BYTES: Final = 4 << 20

@@ -3,9 +3,9 @@
 from swarmd import api
 from swarmd.errors import NotFoundError
 from swarmd.store import ReadTx, by, task_name
+from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.control import filters
 from workers.manager.control.handlers import Context, Handlers, invalid_argument
-from workers.manager.placement.dirty import is_dirty
 
 
 class Tasks(Handlers):

@@ -19,10 +19,8 @@ from swarmd.api.settings import options
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc.errors import from_status
 from swarmd.store import ReadTx, WriteTx, by
-from workers.manager.control import restore, service_writes
-from workers.manager.control.service_checks import check_service_spec
-from workers.manager.deployments import replicas
-from workers.manager.history import (
+from workers.manager.common.facts import facts_of
+from workers.manager.common.history import (
     migrations,
     record_removal,
     recording,
@@ -30,9 +28,11 @@ from workers.manager.history import (
     stack_history,
     verdict,
 )
+from workers.manager.common.placement import exclusive, unfinished_updates
+from workers.manager.control import restore, service_writes
+from workers.manager.control.service_checks import check_service_spec
+from workers.manager.deployments import replicas
 from workers.manager.orchestrators import manual_starts, start_order
-from workers.manager.placement import exclusive, unfinished_updates
-from workers.manager.states.facts import facts_of
 
 Member = Deployment.Member
 # A transaction must stay small and short. It stores each spec up to four times.

@@ -16,10 +16,10 @@ from swarmd.api.replicas.slots import Slot
 from swarmd.api.replicas.state import PROBLEMS, WORKING, Replica
 from swarmd.api.replicas.summary import Summary
 from swarmd.store import ReadTx, by
+from workers.manager.common.facts import facts_of
+from workers.manager.common.placement import dirty, unfinished_updates
 from workers.manager.deployments.statuses import Status
 from workers.manager.orchestrators import start_order
-from workers.manager.placement import dirty, unfinished_updates
-from workers.manager.states.facts import facts_of
 
 Member = Deployment.Member
 UNCHANGED: Final = (Deployment.NONE, Deployment.RETRY)

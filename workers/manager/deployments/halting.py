@@ -19,15 +19,15 @@ from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.api.releases import canaries, deployments
 from swarmd.errors import SwarmError
 from swarmd.store import WriteTx, by, get_cluster
-from workers.manager import slots
+from workers.manager.common import slots
+from workers.manager.common.history import migrations, service_history
+from workers.manager.common.placement import outages, unfinished_updates
+from workers.manager.common.placement.dirty import is_dirty
+from workers.manager.common.slots import Slot
 from workers.manager.control import restore, service_writes
 from workers.manager.deployments import changes
-from workers.manager.history import migrations, service_history
 from workers.manager.orchestrators import new_task, versions
 from workers.manager.orchestrators.replica_restarts import replacements
-from workers.manager.placement import outages, unfinished_updates
-from workers.manager.placement.dirty import is_dirty
-from workers.manager.slots import Slot
 
 _MAX_BATCH_BYTES: Final = 100 << 10  # each object is written up to four times
 _MAX_WARNINGS: Final = 20

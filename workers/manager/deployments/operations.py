@@ -15,9 +15,9 @@ from swarmd.errors import (
     NotFoundError,
 )
 from swarmd.store import ReadTx, by
+from workers.manager.common.history import stack_history
 from workers.manager.control import service_writes
 from workers.manager.deployments import changes, replicas
-from workers.manager.history import stack_history
 from workers.manager.orchestrators import manual_starts
 
 _CHANGES: Final = {

@@ -11,15 +11,15 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackRevision
 from swarmd.api.releases import deployments, payload_versions
 from swarmd.store import WriteTx, by
-from workers.manager.control import restore
-from workers.manager.deployments import changes, halting, program_changes, statuses, tracking
-from workers.manager.history import (
+from workers.manager.common.history import (
     migrations,
     recording,
     secret_rotation,
     stack_history,
     verdict,
 )
+from workers.manager.control import restore
+from workers.manager.deployments import changes, halting, program_changes, statuses, tracking
 from workers.manager.orchestrators import start_order
 
 _MAX_WARNINGS: Final = 20

@@ -23,6 +23,15 @@ from swarmd.api.releases import canaries, deployments, payload_versions
 from swarmd.api.runtime import replica_data
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, WriteTx, by
+from workers.manager.common.history import (
+    builds,
+    recording,
+    secret_rotation,
+    service_history,
+    stack_history,
+)
+from workers.manager.common.placement import unfinished_updates
+from workers.manager.common.placement.data_changes import DataChanges
 from workers.manager.control import (
     domain_checks,
     env_formats,
@@ -42,16 +51,7 @@ from workers.manager.deployments import (
     service_changes,
 )
 from workers.manager.deployments.rollbacks import Rollback
-from workers.manager.history import (
-    builds,
-    recording,
-    secret_rotation,
-    service_history,
-    stack_history,
-)
 from workers.manager.orchestrators import manual_starts
-from workers.manager.placement import unfinished_updates
-from workers.manager.placement.data_changes import DataChanges
 
 _RETAINED_PER_SUBJECT: Final = 10
 _RETAINED: Final = 200

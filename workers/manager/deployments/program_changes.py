@@ -8,9 +8,9 @@ from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.api.releases import spec_diff
 from swarmd.errors import FailedPreconditionError
 from swarmd.store import ReadTx, WriteTx
+from workers.manager.common.history import recording, service_history, verdict
 from workers.manager.control import env_formats, restore, service_writes
 from workers.manager.deployments import changes, operations
-from workers.manager.history import recording, service_history, verdict
 
 
 def plan(

@@ -12,8 +12,8 @@ from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.api.releases import deployments
 from swarmd.errors import InvalidArgumentError
 from swarmd.store import ReadTx, WriteTx
+from workers.manager.common.history import service_history, stack_history
 from workers.manager.deployments import changes, operations
-from workers.manager.history import service_history, stack_history
 
 RemoveObject = Callable[[str, str], Awaitable[object]]
 """Removes a secret, config or network, by kind and ID."""

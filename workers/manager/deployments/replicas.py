@@ -9,7 +9,7 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases.verdicts import Progress, Verdict
 from swarmd.errors import FailedPreconditionError
 from swarmd.store import ReadTx, WriteTx, by
-from workers.manager import slots
+from workers.manager.common import slots
 from workers.manager.orchestrators import exited_slots, manual_starts
 from workers.manager.orchestrators import moves as move_changes
 

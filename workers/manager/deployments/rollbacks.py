@@ -13,10 +13,10 @@ from swarmd.api.protos.deployments_pb2 import (
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
 from swarmd.api.releases import canaries, deployments, revisions
 from swarmd.store import WriteTx
+from workers.manager.common.history import stack_history
+from workers.manager.common.placement.data_changes import DataChanges
 from workers.manager.control import restore, service_writes, stack_targets
 from workers.manager.deployments import changes, excuses, outcomes
-from workers.manager.history import stack_history
-from workers.manager.placement.data_changes import DataChanges
 
 _UNSUCCESSFUL: Final = (Deployment.FAILED, Deployment.CANCELLED, Deployment.ROLLED_BACK)
 

@@ -12,7 +12,7 @@ from swarmd.api.releases import payload_versions, revisions
 from swarmd.api.runtime import secret_env
 from swarmd.errors import FailedPreconditionError
 from swarmd.store import ReadTx, by
-from workers.manager.history import migrations, service_history, stack_history, verdict
+from workers.manager.common.history import migrations, service_history, stack_history, verdict
 
 KINDS: Final = {Deployment.UPDATE_SECRET: "secret", Deployment.UPDATE_CONFIG: "config"}
 

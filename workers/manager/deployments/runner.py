@@ -15,11 +15,11 @@ from swarmd.clock import Clock
 from swarmd.errors import Status, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import AnyChange, Select, Store, Updated, WriteTx
+from workers.manager.common.loop import MonotonicLoop
+from workers.manager.common.write_retry import is_store_failure
 from workers.manager.deployments import outcomes, tracking
 from workers.manager.deployments.removals import RemoveObject
-from workers.manager.log_tails import SubscribeLogs, read_tail
-from workers.manager.orchestrators.loop import MonotonicLoop
-from workers.manager.write_retry import is_store_failure
+from workers.manager.relays.log_tails import SubscribeLogs, read_tail
 
 log = get_logger(__name__)
 _MIN_INTERVAL_SECONDS: Final = 0.005

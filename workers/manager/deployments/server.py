@@ -26,12 +26,12 @@ from swarmd.errors import (
     UnimplementedError,
 )
 from swarmd.store import ReadTx, Select, Store, WatchOverflowError, WriteTx, by
+from workers.manager.common.write_retry import is_store_failure
 from workers.manager.control import domain_checks, service_writes
 from workers.manager.control.handlers import Context
 from workers.manager.deployments import changes, excuses, outcomes, plans, stopped_stacks, tracking
 from workers.manager.deployments.statuses import Status, get_status
-from workers.manager.node_calls.server import NodeCallRelay
-from workers.manager.write_retry import is_store_failure
+from workers.manager.relays.node_calls.server import NodeCallRelay
 
 _ID: Final = re.compile(r"[0-9a-z]{25}")
 _CHANGE_KIND: Final = "deployment.change"

@@ -13,9 +13,9 @@ from swarmd.api.protos.deployments_pb2 import AwaitChangesRequest, Deployment
 from swarmd.api.releases import canaries
 from swarmd.errors import InvalidArgumentError, UnimplementedError
 from swarmd.store import ReadTx, by
+from workers.manager.common.history import records, service_history, stack_history
 from workers.manager.control import service_writes
 from workers.manager.deployments import changes, excuses, operations
-from workers.manager.history import records, service_history, stack_history
 from workers.manager.orchestrators import start_order
 
 Change = AwaitChangesRequest.Change

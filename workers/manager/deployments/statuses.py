@@ -22,12 +22,12 @@ from swarmd.api.replicas.slots import Facts
 from swarmd.api.replicas.state import WORKING, State
 from swarmd.api.replicas.summary import Summary
 from swarmd.store import ReadTx, by
-from workers.manager import slots
+from workers.manager.common import slots
+from workers.manager.common.facts import facts_of
+from workers.manager.common.history import builds
+from workers.manager.common.placement import dirty, fit, outages
 from workers.manager.deployments import changes, replicas, stopped_stacks
-from workers.manager.history import builds
 from workers.manager.orchestrators import manual_starts, start_order
-from workers.manager.placement import dirty, fit, outages
-from workers.manager.states.facts import facts_of
 
 _MAX_HOSTS: Final = 5
 

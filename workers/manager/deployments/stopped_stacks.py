@@ -15,8 +15,8 @@ from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.api.settings import options
 from swarmd.errors import FailedPreconditionError, UnimplementedError
 from swarmd.store import ReadTx, by
-from workers.manager.history import stack_history
-from workers.manager.node_calls.server import NodeCallRelay
+from workers.manager.common.history import stack_history
+from workers.manager.relays.node_calls.server import NodeCallRelay
 
 _HOLDS: Final = (
     TaskCondition.STACK_STOPPED,

@@ -18,6 +18,7 @@ from swarmd.api.releases import deployments, reports
 from swarmd.api.releases.verdicts import Verdict
 from swarmd.api.replicas import failures as task_failures
 from swarmd.store import ReadTx
+from workers.manager.common.history import early_crashes, service_history
 from workers.manager.deployments import changes, excuses, removals, stopped_stacks
 from workers.manager.deployments.status_cache import StatusCache
 from workers.manager.deployments.statuses import (
@@ -28,7 +29,6 @@ from workers.manager.deployments.statuses import (
     hostname_of,
     only_fails,
 )
-from workers.manager.history import early_crashes, service_history
 from workers.manager.orchestrators import start_order
 
 Member = Deployment.Member

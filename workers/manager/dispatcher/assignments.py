@@ -17,8 +17,8 @@ from swarmd.api.scheduling import pairs
 from swarmd.api.task_labels import TaskLabel
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, by
+from workers.manager.common.guard import Guard
 from workers.manager.dispatcher.messages import prepare_task, with_cluster_socket
-from workers.manager.guard import Guard
 
 _Key = tuple[api.ResourceType.ValueType, str]
 # Enum members looked up once: hot paths compare them for each task.

@@ -23,7 +23,7 @@ from swarmd.clock import Clock
 from swarmd.errors import FailedPreconditionError, NotLeaderError, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, ReadTx, Select, Store, Watcher, WriteTx
-from workers.manager import slots
+from workers.manager.common import slots
 from workers.manager.dispatcher.heartbeats import Deadlines
 from workers.manager.dispatcher.serving_clock import ServingClock
 

@@ -19,7 +19,7 @@ from swarmd.clock import Clock
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Store, WriteTx, get_cluster
-from workers.manager import cluster_settings
+from workers.manager.common import cluster_settings
 from workers.manager.dispatcher.sessions import Sessions
 
 MIN_LOST_NODES: Final = 2

@@ -7,8 +7,8 @@ from swarmd import api
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.store import Store, WriteTx, by
+from workers.manager.common.write_retry import is_store_failure
 from workers.manager.dispatcher.heartbeats import Deadlines
-from workers.manager.write_retry import is_store_failure
 
 ORPHANED_AFTER_SECONDS: Final = 24 * 3600.0
 _RETRY_SECONDS: Final = 60.0

@@ -28,6 +28,7 @@ from swarmd.store import (
     WatchOverflowError,
     by,
 )
+from workers.manager.common.guard import Guard
 from workers.manager.dispatcher import clones
 from workers.manager.dispatcher.assignments import (
     AssignmentSet,
@@ -65,7 +66,6 @@ from workers.manager.dispatcher.serving_clock import (
 )
 from workers.manager.dispatcher.sessions import Feed, Feeds, NodeNotFoundError, Sessions
 from workers.manager.dispatcher.status_updates import NodeReport, StatusUpdates
-from workers.manager.guard import Guard
 
 _BATCH_CHANGES: Final = 100
 _BATCH_SECONDS: Final = 0.1

@@ -18,10 +18,10 @@ from swarmd.clock import Clock
 from swarmd.errors import SwarmError, TooLargeError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Store, WriteTx
+from workers.manager.common.guard import Guard, SkippedError
+from workers.manager.common.placement import affinity, data_homes, exclusive
 from workers.manager.dispatcher import renames
 from workers.manager.dispatcher.report_content import clean_description, clean_status
-from workers.manager.guard import Guard, SkippedError
-from workers.manager.placement import affinity, data_homes, exclusive
 
 _MAX_PAUSE_SECONDS: Final = 0.1
 _MIN_RETRY_SECONDS: Final = 0.1

@@ -8,11 +8,11 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle.moves import describe_failure, is_draining
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, WriteTx
-from workers.manager import slots
+from workers.manager.common import slots
+from workers.manager.common.placement import affinity
 from workers.manager.orchestrators import drain_order, moves
 from workers.manager.orchestrators.decision import Action, Situation, decide
 from workers.manager.orchestrators.replica_restarts import replacements
-from workers.manager.placement import affinity
 
 
 def observe(

@@ -13,7 +13,7 @@ from typing import Final
 
 from swarmd.clock import Clock
 from swarmd.store import Store
-from workers.manager.orchestrators.loop import Change, Loop
+from workers.manager.common.loop import Change, Loop
 
 BATCH_SIZE: Final = 500  # about 20 ms of planning, and a few commits
 

@@ -15,8 +15,8 @@ from swarmd.api import services, tasks
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import AnyChange, ReadTx, Select, Updated, WriteTx, by
+from workers.manager.common.loop import Change, Loop
 from workers.manager.orchestrators import event_filters, exited_slots, last_runs
-from workers.manager.orchestrators.loop import Change, Loop
 from workers.manager.orchestrators.replica_restarts import replacements
 
 

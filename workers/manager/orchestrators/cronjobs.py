@@ -20,8 +20,8 @@ from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, Select, Store, Updated, WriteTx, by
+from workers.manager.common.loop import Change, TimedLoop
 from workers.manager.orchestrators import event_filters
-from workers.manager.orchestrators.loop import Change, TimedLoop
 
 log = get_logger(__name__)
 _SWARM_CRONJOB_IMAGE: Final = "crazymax/swarm-cronjob"

@@ -16,11 +16,11 @@ from swarmd.api import defaults, services, tasks
 from swarmd.api.lifecycle import moves
 from swarmd.api.releases import canaries
 from swarmd.api.task_labels import TaskLabel
+from workers.manager.common.placement import causes, fit
+from workers.manager.common.placement.causes import Cause
+from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.orchestrators import job_plan, new_task, update_plan, versions
 from workers.manager.orchestrators.replica_restarts import restart_policy
-from workers.manager.placement import causes, fit
-from workers.manager.placement.causes import Cause
-from workers.manager.placement.dirty import is_dirty
 
 
 class Action(Enum):

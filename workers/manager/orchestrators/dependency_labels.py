@@ -16,7 +16,7 @@ from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, Created, ReadTx, Select, Store, Updated, WriteTx, by
-from workers.manager.orchestrators.loop import Loop
+from workers.manager.common.loop import Loop
 
 _LABELS: Final = (
     labels.DEPENDS_ON,

@@ -13,9 +13,9 @@ from swarmd.api import defaults, nodes, services, tasks
 from swarmd.api.lifecycle import dependencies, moves
 from swarmd.api.settings import options
 from swarmd.store import ReadTx, by
-from workers.manager import slots
+from workers.manager.common import slots
+from workers.manager.common.placement import affinity, fit
 from workers.manager.orchestrators import start_order
-from workers.manager.placement import affinity, fit
 
 Replica = tuple[str, int]
 """A service ID and a slot."""

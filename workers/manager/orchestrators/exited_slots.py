@@ -6,7 +6,7 @@ from swarmd import api, ids
 from swarmd.api import services, tasks
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import WriteTx, get_cluster
-from workers.manager import slots
+from workers.manager.common import slots
 from workers.manager.orchestrators import last_runs, new_task
 from workers.manager.orchestrators.replica_restarts import replacements
 

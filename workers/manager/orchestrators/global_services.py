@@ -24,7 +24,12 @@ from swarmd.store import (
     by,
     get_cluster,
 )
-from workers.manager import slots
+from workers.manager.common import slots
+from workers.manager.common.loop import Change, Loop
+from workers.manager.common.placement import fit, hosts
+from workers.manager.common.placement.dirty import is_dirty
+from workers.manager.common.placement.unfinished_updates import has_same_tasks
+from workers.manager.common.slots import Slot
 from workers.manager.orchestrators import (
     actions,
     event_filters,
@@ -33,12 +38,7 @@ from workers.manager.orchestrators import (
     updater,
     versions,
 )
-from workers.manager.orchestrators.loop import Change, Loop
 from workers.manager.orchestrators.replica_restarts import replacements, restart_policy
-from workers.manager.placement import fit, hosts
-from workers.manager.placement.dirty import is_dirty
-from workers.manager.placement.unfinished_updates import has_same_tasks
-from workers.manager.slots import Slot
 
 
 class GlobalServices(Loop):

@@ -16,10 +16,10 @@ from swarmd.api.jobs import runs
 from swarmd.api.scheduling import pairs
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTable, ReadTx
-from workers.manager import slots
+from workers.manager.common import slots
+from workers.manager.common.placement import fit, hosts
+from workers.manager.common.slots import Slot
 from workers.manager.orchestrators.replica_restarts import restart_policy
-from workers.manager.placement import fit, hosts
-from workers.manager.slots import Slot
 
 INTERRUPTED: Final = "interrupted by a node shutdown"
 _MAX_ERROR_CHARS: Final = 200

@@ -21,14 +21,14 @@ from swarmd.store import (
     by,
     get_cluster,
 )
-from workers.manager import slots
+from workers.manager.common import slots
+from workers.manager.common.loop import Change
+from workers.manager.common.placement import affinity, exclusive
 from workers.manager.orchestrators import actions, event_filters, job_plan, new_task
 from workers.manager.orchestrators.batch_loop import BatchLoop
 from workers.manager.orchestrators.job_plan import JobPlan
-from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.removals import remove
 from workers.manager.orchestrators.replica_restarts import replacements
-from workers.manager.placement import affinity, exclusive
 
 
 class Jobs(BatchLoop):

@@ -6,9 +6,9 @@ from swarmd.api.lifecycle import stopping
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, by
-from workers.manager import slots
+from workers.manager.common import slots
+from workers.manager.common.placement import fit
 from workers.manager.orchestrators.replica_restarts import restart_policy
-from workers.manager.placement import fit
 
 
 def of_slot(tx: ReadTx, service: api.Service, slot: slots.Slot) -> api.Task | None:

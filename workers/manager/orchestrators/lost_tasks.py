@@ -11,9 +11,9 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.clock import Clock
 from swarmd.store import AnyChange, Deleted, Select, Store, Updated, by
+from workers.manager.common.loop import MonotonicLoop
+from workers.manager.common.placement import loss_policy
 from workers.manager.orchestrators import actions, event_filters
-from workers.manager.orchestrators.loop import MonotonicLoop
-from workers.manager.placement import loss_policy
 
 
 class LostTasks(MonotonicLoop):

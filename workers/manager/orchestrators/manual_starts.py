@@ -11,9 +11,9 @@ from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.errors import NotFoundError
 from swarmd.store import ReadTx, WriteTx, by
-from workers.manager import slots
+from workers.manager.common import slots
+from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.orchestrators import exited_slots, last_runs
-from workers.manager.placement.dirty import is_dirty
 
 RESUMED: Final = "resumed by user"
 _FAILED: Final = (api.TaskState.FAILED, api.TaskState.REJECTED)

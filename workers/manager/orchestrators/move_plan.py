@@ -18,12 +18,12 @@ from swarmd.api.releases import canaries
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, by
-from workers.manager import slots
+from workers.manager.common import slots
+from workers.manager.common.placement import fit
+from workers.manager.common.slots import Slot
 from workers.manager.orchestrators import drain_order, recovery, update_plan
 from workers.manager.orchestrators.actions import observe
 from workers.manager.orchestrators.decision import Action, decide
-from workers.manager.placement import fit
-from workers.manager.slots import Slot
 
 TIMEOUT_SECONDS: Final = 600.0
 """The time without progress after which a restart or rebalance is cancelled."""

@@ -13,8 +13,8 @@ from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, Select, Store, by
+from workers.manager.common.loop import Change, TimedLoop
 from workers.manager.orchestrators import actions, drain_order, event_filters, move_plan, moves
-from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.move_plan import Step
 from workers.manager.orchestrators.replica_restarts import replacements
 

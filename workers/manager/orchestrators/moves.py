@@ -15,12 +15,12 @@ from swarmd.api.replicas import overlap, traits
 from swarmd.api.task_labels import TaskLabel
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import ReadTx, WriteTx
-from workers.manager import slots
+from workers.manager.common import slots
+from workers.manager.common.placement import affinity
 from workers.manager.orchestrators import new_task, update_plan
 from workers.manager.orchestrators.replica_restarts import replacements, restart_policy
 from workers.manager.orchestrators.replica_restarts.replacements import shut_down
 from workers.manager.orchestrators.versions import Purpose
-from workers.manager.placement import affinity
 
 _MAX_ERROR_CHARS: Final = 500
 

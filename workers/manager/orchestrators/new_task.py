@@ -15,13 +15,13 @@ from swarmd.api.releases import canaries
 from swarmd.api.replicas import _observations, failures, loops
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, WriteTx, get_cluster
-from workers.manager import slots
-from workers.manager.history import builds, early_crashes
+from workers.manager.common import slots
+from workers.manager.common.history import builds, early_crashes
+from workers.manager.common.placement import affinity, causes, colocation
+from workers.manager.common.placement.dirty import is_dirty
+from workers.manager.common.slots import MAX_SKEW_SECONDS
 from workers.manager.orchestrators import start_order, versions
 from workers.manager.orchestrators.versions import Purpose
-from workers.manager.placement import affinity, causes, colocation
-from workers.manager.placement.dirty import is_dirty
-from workers.manager.task_order import MAX_SKEW_SECONDS
 
 CREATED: Final = "created"
 SKIPPED_MESSAGE: Final = "skipped by a rollback"

@@ -5,13 +5,13 @@ from random import Random
 
 from swarmd.clock import Clock
 from swarmd.store import Store
-from workers.manager.guard import supervise
+from workers.manager.common.guard import supervise
+from workers.manager.common.loop import Loop
 from workers.manager.orchestrators.boot_runs import BootRuns
 from workers.manager.orchestrators.cronjobs import CronJobs
 from workers.manager.orchestrators.dependency_labels import DependencyLabels
 from workers.manager.orchestrators.global_services import GlobalServices
 from workers.manager.orchestrators.jobs import Jobs
-from workers.manager.orchestrators.loop import Loop
 from workers.manager.orchestrators.lost_tasks import LostTasks
 from workers.manager.orchestrators.mover import Mover
 from workers.manager.orchestrators.pins import Pins

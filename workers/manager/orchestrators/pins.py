@@ -13,8 +13,8 @@ from swarmd.api.runtime import replica_data
 from swarmd.api.settings import kinds, options
 from swarmd.clock import Clock
 from swarmd.store import AnyChange, Deleted, Select, Store, Updated, WriteTx, by
-from workers.manager.orchestrators.loop import Change, Loop
-from workers.manager.placement import affinity, data_homes
+from workers.manager.common.loop import Change, Loop
+from workers.manager.common.placement import affinity, data_homes
 
 MAX_REMOVED_REPLICAS: Final = 1000
 _KIND: Final = "pin"

@@ -17,10 +17,10 @@ from swarmd.api.replicas.summary import Summary
 from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, ReadTx, Select, Store, Updated, by
-from workers.manager.history import builds, records, service_history
-from workers.manager.orchestrators.loop import Change, MonotonicLoop
-from workers.manager.placement import unfinished_updates
-from workers.manager.states.facts import facts_of
+from workers.manager.common.facts import facts_of
+from workers.manager.common.history import builds, records, service_history
+from workers.manager.common.loop import Change, MonotonicLoop
+from workers.manager.common.placement import unfinished_updates
 
 _PAUSE_SECONDS: Final = 1.0
 _SECONDS_PER_TASK: Final = 0.001  # keeps a large service from occupying the leader

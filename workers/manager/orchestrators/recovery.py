@@ -11,7 +11,7 @@ from swarmd import api
 from swarmd.api import tasks
 from swarmd.concurrency import iter_cooperatively
 from swarmd.store import ReadTx
-from workers.manager.placement import causes
+from workers.manager.common.placement import causes
 
 ServiceFilter = Callable[[api.Service | None], bool]
 

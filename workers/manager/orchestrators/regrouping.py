@@ -13,9 +13,9 @@ from swarmd.api.task_labels import TaskLabel
 from swarmd.clock import Clock
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import AnyChange, Select, Store, Updated, WriteTx
+from workers.manager.common.loop import Change, Loop
+from workers.manager.common.placement import affinity, colocation
 from workers.manager.orchestrators import moves
-from workers.manager.orchestrators.loop import Change, Loop
-from workers.manager.placement import affinity, colocation
 
 
 class Regrouping(Loop):

@@ -10,8 +10,8 @@ from swarmd.api.runtime import secret_env
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import WriteTx
+from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.orchestrators import new_task
-from workers.manager.placement.dirty import is_dirty
 
 _OPTION: Final = options.OPTIONS["reload_signal"]
 _STABLE_SECONDS: Final = 30.0

@@ -6,9 +6,9 @@ from typing import Any
 
 from swarmd import api
 from swarmd.store import AnyChange, Deleted, Select, WriteTx, by
+from workers.manager.common.loop import Loop
+from workers.manager.common.placement import exclusive
 from workers.manager.orchestrators import recovery
-from workers.manager.orchestrators.loop import Loop
-from workers.manager.placement import exclusive
 
 
 class Removals(Loop):

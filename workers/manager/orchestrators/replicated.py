@@ -22,15 +22,15 @@ from swarmd.store import (
     by,
     get_cluster,
 )
-from workers.manager import slots
+from workers.manager.common import slots
+from workers.manager.common.loop import Change
+from workers.manager.common.placement import affinity
+from workers.manager.common.slots import Slot
 from workers.manager.orchestrators import actions, event_filters, new_task, recovery
 from workers.manager.orchestrators.batch_loop import BatchLoop
-from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.removals import remove
 from workers.manager.orchestrators.replica_restarts import restart_policy
 from workers.manager.orchestrators.updater import Updater
-from workers.manager.placement import affinity
-from workers.manager.slots import Slot
 
 log = get_logger(__name__)
 

@@ -12,9 +12,9 @@ from swarmd.api.jobs import runs, schedules
 from swarmd.errors import InvalidArgumentError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Updated, WriteTx, by
-from workers.manager.guard import SkippedError
+from workers.manager.common.guard import SkippedError
+from workers.manager.common.loop import Deadlines, TimedLoop
 from workers.manager.orchestrators import event_filters, failure_hook, job_plan, run_plan
-from workers.manager.orchestrators.loop import Deadlines, TimedLoop
 
 log = get_logger(__name__)
 

@@ -12,9 +12,9 @@ from swarmd.api.replicas.releases import has_release, release_of
 from swarmd.api.task_labels import StartReason, TaskLabel
 from swarmd.store import ReadTx, by
 from swarmd.store.tables import task_name
-from workers.manager.history import migrations, service_history
+from workers.manager.common.history import migrations, service_history
+from workers.manager.common.placement import affinity, causes, dirty, exclusive, unfinished_updates
 from workers.manager.orchestrators import last_runs
-from workers.manager.placement import affinity, causes, dirty, exclusive, unfinished_updates
 
 
 def unmet_dependencies(tx: ReadTx, service: api.Service) -> dict[str, Condition]:

@@ -17,13 +17,13 @@ from swarmd.api.scheduling import pairs
 from swarmd.api.task_labels import TaskLabel
 from swarmd.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, Deleted, ReadTx, Select, Updated, WriteTx, by
-from workers.manager import slots
+from workers.manager.common import slots
+from workers.manager.common.loop import Change, Loop
+from workers.manager.common.placement import hosts
+from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.orchestrators import manual_starts, new_task
-from workers.manager.orchestrators.loop import Change, Loop
 from workers.manager.orchestrators.replica_restarts import replacements
 from workers.manager.orchestrators.versions import Purpose
-from workers.manager.placement import hosts
-from workers.manager.placement.dirty import is_dirty
 
 
 class Transfer(NamedTuple):

@@ -28,10 +28,10 @@ from swarmd.api.replicas import failures, overlap, traits
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.api.tasks import Impairment
+from workers.manager.common.placement.dirty import is_dirty
+from workers.manager.common.slots import Key, Slot
 from workers.manager.orchestrators.new_task import belongs_to_update
 from workers.manager.orchestrators.replica_restarts import restart_policy
-from workers.manager.placement.dirty import is_dirty
-from workers.manager.slots import Key, Slot
 
 NodeLookup = Callable[[str], api.Node | None]
 UpdateState = api.UpdateStatus.UpdateState

@@ -22,16 +22,16 @@ from swarmd.clock import Clock
 from swarmd.concurrency import iter_cooperatively
 from swarmd.logs import fields, get_logger
 from swarmd.store import AnyChange, ReadTx, Select, Store, Updated, WriteTx, by
-from workers.manager import slots
-from workers.manager.guard import SkippedError
-from workers.manager.history import record_update
+from workers.manager.common import slots
+from workers.manager.common.guard import SkippedError
+from workers.manager.common.history import record_update
+from workers.manager.common.loop import Change, TimedLoop
+from workers.manager.common.placement import affinity, hosts, outages, unfinished_updates
+from workers.manager.common.slots import Key, Slot
 from workers.manager.orchestrators import new_task, reloads, start_order, update_plan, versions
-from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.replica_restarts.replacements import build_replacement, shut_down
 from workers.manager.orchestrators.update_plan import Rollout, Step, UpdateState, Verdict
 from workers.manager.orchestrators.versions import Purpose
-from workers.manager.placement import affinity, hosts, outages, unfinished_updates
-from workers.manager.slots import Key, Slot
 
 log = get_logger(__name__)
 _DEPENDENCY_POLL_SECONDS: Final = 1.0

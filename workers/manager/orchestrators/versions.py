@@ -17,9 +17,9 @@ from swarmd.api.releases import canaries
 from swarmd.api.replicas.releases import has_release
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, by
+from workers.manager.common.placement import causes, fit, unfinished_updates
+from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.orchestrators import start_order
-from workers.manager.placement import causes, fit, unfinished_updates
-from workers.manager.placement.dirty import is_dirty
 
 
 class Purpose(Enum):

@@ -5,7 +5,7 @@ from swarmd.api import nodes, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.clock import Clock
 from swarmd.store import ReadTx
-from workers.manager.placement import hosts, local_data
+from workers.manager.common.placement import hosts, local_data
 
 
 class DataWaits:

@@ -9,8 +9,8 @@ from swarmd.api import nodes, times
 from swarmd.api.runtime import replica_data
 from swarmd.errors import SwarmError
 from swarmd.store import WriteTx
-from workers.manager.ipam.address_pool import AddressPool
-from workers.manager.placement import affinity, data_homes, exclusive, local_data
+from workers.manager.common.ipam.address_pool import AddressPool
+from workers.manager.common.placement import affinity, data_homes, exclusive, local_data
 from workers.manager.scheduler.node_info import NodeInfo, is_desired
 from workers.manager.scheduler.placement import Assignment
 

@@ -30,8 +30,8 @@ from swarmd.api.task_labels import TaskLabel
 from swarmd.api.tasks import impairment
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, Store, by
-from workers.manager.ipam.address_pool import count_used
-from workers.manager.placement import affinity, colocation
+from workers.manager.common.ipam.address_pool import count_used
+from workers.manager.common.placement import affinity, colocation
 from workers.manager.scheduler import verdicts
 from workers.manager.scheduler.node_info import GroupKey, NodeInfo, group_key, is_desired
 from workers.manager.scheduler.node_set import NodeSet

@@ -18,7 +18,7 @@ from swarmd.api.scheduling import pairs
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.settings import kinds, options
-from workers.manager.placement import constraints
+from workers.manager.common.placement import constraints
 from workers.manager.scheduler.node_info import Demand, NodeInfo
 from workers.manager.scheduler.volumes import VolumeSet, cluster_mounts
 

@@ -13,8 +13,8 @@ from swarmd.api import services, tasks
 from swarmd.api.lifecycle import task_restarts
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, by
-from workers.manager import slots
-from workers.manager.placement import affinity, fit, hosts
+from workers.manager.common import slots
+from workers.manager.common.placement import affinity, fit, hosts
 from workers.manager.scheduler.filters import named_filters
 from workers.manager.scheduler.node_info import NodeInfo, is_desired
 from workers.manager.scheduler.node_set import NodeSet

@@ -20,9 +20,10 @@ from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, Watcher, by
 from swarmd.store.events import AnyChange
-from workers.manager.guard import Guard
-from workers.manager.ipam.address_pool import AddressPool, NoAddressError
-from workers.manager.placement import affinity, colocation, local_data
+from workers.manager.common.guard import Guard
+from workers.manager.common.ipam.address_pool import AddressPool, NoAddressError
+from workers.manager.common.placement import affinity, colocation, local_data
+from workers.manager.common.write_retry import WriteRetry
 from workers.manager.scheduler import decisions
 from workers.manager.scheduler.backlog import Backlog
 from workers.manager.scheduler.data_waits import DataWaits
@@ -32,7 +33,6 @@ from workers.manager.scheduler.node_info import MAX_FAILURES, NodeInfo, group_ke
 from workers.manager.scheduler.node_set import NodeSet
 from workers.manager.scheduler.placement import Placement, place, place_in_update, place_on_node
 from workers.manager.scheduler.removed_nodes import RemovedNodes
-from workers.manager.write_retry import WriteRetry
 
 _PENDING: Final = api.TaskState.PENDING
 _RUNNING: Final = api.TaskState.RUNNING

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 
 from swarmd import api
-from workers.manager.placement import constraints
+from workers.manager.common.placement import constraints
 from workers.manager.scheduler.node_info import MAX_FAILURES, GroupKey, NodeInfo
 
 Share = tuple[NodeInfo, int]  # a node, and how many tasks it gets

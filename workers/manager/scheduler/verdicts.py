@@ -17,7 +17,7 @@ from swarmd.api.runtime import confinement
 from swarmd.api.scheduling.engines import engine_of
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.settings import kinds, options
-from workers.manager.placement import constraints
+from workers.manager.common.placement import constraints
 from workers.manager.scheduler import filters, holds
 from workers.manager.scheduler.filters import Filter
 from workers.manager.scheduler.node_info import Demand, NodeInfo

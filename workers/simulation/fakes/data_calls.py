@@ -11,7 +11,7 @@ from swarmd.concurrency import OwnedTasks, first_of
 from swarmd.errors import Status, SwarmError
 from swarmd.rpc.node_calls import NodeStream
 from workers.agent.calls.data import DataHandler
-from workers.manager.node_calls.server import Call, NodeCallRelay
+from workers.manager.relays.node_calls.server import Call, NodeCallRelay
 from workers.simulation.network import Link, Network
 
 _FILE: Final = "version"

@@ -8,7 +8,7 @@ from swarmd.api.settings import options
 from swarmd.ctl.importers import supervisor_keys
 from tests.support.conversion import WEB
 from tests.support.paths import ROOT
-from workers.manager.access import fields, rules
+from workers.manager.control.access import fields, rules
 
 
 def test_keys_become_options_and_settings(convert_program):

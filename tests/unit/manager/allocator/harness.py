@@ -11,7 +11,7 @@ from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders, store_helpers
 from workers.manager.allocator.allocator import Allocator
-from workers.manager.ipam.address_pool import AddressPool
+from workers.manager.common.ipam.address_pool import AddressPool
 from workers.manager.scheduler.scheduler import Scheduler
 
 

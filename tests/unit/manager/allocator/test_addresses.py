@@ -8,7 +8,7 @@ from swarmd.store import Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders, store_helpers
 from tests.unit.manager.allocator.harness import docker_node, network, running, service_on, settle
-from workers.manager.startup.bootstrap import ingress_network
+from workers.manager.membership.startup.bootstrap import ingress_network
 
 State = api.TaskState
 DNSRR = api.EndpointSpec.ResolutionMode.DNSRR

@@ -12,7 +12,7 @@ from tests.fakes.clock import FakeClock
 from tests.fakes.full_disk import FullDisk
 from tests.support import builders, store_helpers
 from workers.manager.allocator.allocator import Allocator
-from workers.manager.startup.bootstrap import ingress_network
+from workers.manager.membership.startup.bootstrap import ingress_network
 
 State = api.TaskState
 

@@ -13,7 +13,7 @@ from tests.unit.manager.allocator.harness import (
     settle,
     swarmd_node,
 )
-from workers.manager.startup.bootstrap import ingress_network
+from workers.manager.membership.startup.bootstrap import ingress_network
 
 
 def network_with_driver(name: str, carrier: str) -> api.Network:

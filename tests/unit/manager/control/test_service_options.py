@@ -19,9 +19,9 @@ from tests.unit.manager.control.calls import (
     spec,
     update_service,
 )
+from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.control.server import ControlServicer
 from workers.manager.orchestrators.new_task import template
-from workers.manager.placement.dirty import is_dirty
 
 INVALID_LABELS = [
     "umask=999",

@@ -9,8 +9,8 @@ from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import StackRevision
 from swarmd.api.releases import deployments
+from tests.unit.manager.common.history.releases import Releases, client, spec, version_of
 from tests.unit.manager.control_plane import Condition, State
-from tests.unit.manager.history.releases import Releases, client, spec, version_of
 from workers.manager.deployments.runner import DeploymentRunner
 from workers.manager.deployments.server import DeploymentsApi
 

@@ -8,9 +8,9 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RestoreServiceRequest
 from swarmd.api.releases import rollbacks
 from swarmd.errors import FailedPreconditionError
+from tests.unit.manager.common.history.releases import client
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration
-from tests.unit.manager.history.releases import client
 
 ROLLBACK = {"action": Deployment.ROLLBACK}
 ONE_BY_ONE = {"parallelism": 1, "delay": {"seconds": 10}}

@@ -8,8 +8,8 @@ from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import _builds
 from swarmd.store import by
+from tests.unit.manager.common.history.releases import spec
 from tests.unit.manager.deployments.stacks import member, migration
-from tests.unit.manager.history.releases import spec
 
 ONE, TWO = (f"sha256:{digit * 64}" for digit in "12")
 

@@ -4,8 +4,8 @@ import asyncio
 from unittest import mock
 
 from swarmd.api.protos.deployments_pb2 import Deployment, GetDeploymentRequest
+from tests.unit.manager.common.history.releases import client
 from tests.unit.manager.deployments.stacks import member, migration
-from tests.unit.manager.history.releases import client
 from workers.manager.deployments import statuses
 from workers.manager.deployments.tracking import Succeed, Tracker
 

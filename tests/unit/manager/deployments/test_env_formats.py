@@ -7,9 +7,9 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.runtime import secret_env
 from swarmd.api.settings import kinds, options
 from swarmd.errors import InvalidArgumentError
+from tests.unit.manager.common.history.releases import client
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, with_secret
-from tests.unit.manager.history.releases import client
 
 DATA = b"A=hush\nB=${A}\nC='${A}'\nD=${UNSET}"
 

@@ -7,9 +7,9 @@ from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment, RejectDeploymentRequest
 from swarmd.errors import InvalidArgumentError
 from swarmd.rpc import service_restarts
+from tests.unit.manager.common.history.releases import client, version_of
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import AFTER_MIGRATION, member, migration, release
-from tests.unit.manager.history.releases import client, version_of
 from workers.manager.deployments import halting
 
 

@@ -6,6 +6,7 @@ from swarmd.api import labels
 from swarmd.api.lifecycle import stopping, switching
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.errors import InvalidArgumentError
+from tests.unit.manager.common.history.releases import client
 from tests.unit.manager.deployments.stacks import (
     AFTER_MIGRATION,
     member,
@@ -13,7 +14,6 @@ from tests.unit.manager.deployments.stacks import (
     report,
     with_secret,
 )
-from tests.unit.manager.history.releases import client
 
 SKIP = "swarmd.skip-on-rollback"
 

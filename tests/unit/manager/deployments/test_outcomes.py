@@ -9,10 +9,10 @@ from swarmd.api import labels, services
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from tests.unit.manager.common.history.releases import client, version_of
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration, release, with_secret
-from tests.unit.manager.history.releases import client, version_of
-from workers.manager.history import recording
+from workers.manager.common.history import recording
 
 
 async def test_deployment_succeeds_only_after_its_dependents_are_updated(plane):

@@ -8,6 +8,7 @@ import pytest
 from swarmd import api
 from swarmd.api.lifecycle import stopping, switching
 from swarmd.api.protos.deployments_pb2 import CancelDeploymentRequest, Deployment
+from tests.unit.manager.common.history.releases import client
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import (
     AFTER_MIGRATION,
@@ -16,7 +17,6 @@ from tests.unit.manager.deployments.stacks import (
     release,
     with_secret,
 )
-from tests.unit.manager.history.releases import client
 from workers.manager.deployments import changes
 from workers.manager.orchestrators import replicated, updater
 

@@ -6,8 +6,8 @@ from swarmd import api
 from swarmd.api import labels
 from swarmd.api.lifecycle import switching
 from swarmd.api.protos.deployments_pb2 import Deployment
+from tests.unit.manager.common.history.releases import client, spec
 from tests.unit.manager.deployments.stacks import member, with_secret
-from tests.unit.manager.history.releases import client, spec
 
 
 def shop(version=1):

@@ -7,9 +7,9 @@ import pytest
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.errors import FailedPreconditionError
+from tests.unit.manager.common.history.releases import client, spec
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, release, with_secret
-from tests.unit.manager.history.releases import client, spec
 
 ROLLBACK = {"action": Deployment.ROLLBACK}
 PINNED = {"swarmd.pin": "true"}

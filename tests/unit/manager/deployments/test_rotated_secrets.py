@@ -11,9 +11,9 @@ from swarmd.api.protos.revisions_pb2 import GetSecretMatchRequest
 from swarmd.api.releases import reports, revisions
 from swarmd.errors import FailedPreconditionError
 from swarmd.store.redaction import redact
+from tests.unit.manager.common.history.releases import client
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration, release, report, with_secret
-from tests.unit.manager.history.releases import client
 
 
 async def create(plane, name, data, extra=None):

@@ -9,12 +9,12 @@ from swarmd.api.lifecycle import switching
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.api.releases import rollbacks
 from swarmd.api.replicas.summary import Summary
+from tests.unit.manager.common.history.releases import version_of
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration, release, report
-from tests.unit.manager.history.releases import version_of
+from workers.manager.common.facts import facts_of
+from workers.manager.common.history import service_history
 from workers.manager.deployments import program_changes
-from workers.manager.history import service_history
-from workers.manager.states.facts import facts_of
 
 AFTER_DB = {labels.DEPENDS_ON: "db=healthy"}
 

@@ -11,9 +11,9 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import rollbacks as rule
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc import rollbacks
+from tests.unit.manager.common.history.releases import client, spec
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration, report, with_secret
-from tests.unit.manager.history.releases import client, spec
 from workers.manager.allocator.allocator import Allocator
 
 ROLLBACK = {"action": Deployment.ROLLBACK}

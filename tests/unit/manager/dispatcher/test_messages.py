@@ -7,7 +7,7 @@ from swarmd.security.identity import WORKER, Caller
 from tests.support import builders
 from workers.manager.dispatcher.assignments import AssignmentSet
 from workers.manager.dispatcher.messages import prepare_task, session_message
-from workers.manager.log_broker.subscriptions import Subscription
+from workers.manager.relays.log_broker.subscriptions import Subscription
 
 BARE = api.NetworkAttachment(network=api.Network(id="i"))
 

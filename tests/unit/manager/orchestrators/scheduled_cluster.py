@@ -11,7 +11,7 @@ from swarmd.api.settings import kinds
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from tests.unit.manager.scheduler.cluster import node
-from workers.manager.maintenance.server import MaintenanceApi
+from workers.manager.features.maintenance.server import MaintenanceApi
 from workers.manager.orchestrators.orchestrator import Orchestrator
 from workers.manager.scheduler.scheduler import Scheduler
 

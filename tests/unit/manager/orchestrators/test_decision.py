@@ -12,10 +12,10 @@ from swarmd.api.lifecycle import memory_restarts
 from swarmd.api.task_labels import TaskLabel
 from tests.support import builders
 from tests.support.paths import ROOT
+from workers.manager.common.placement.causes import Cause
 from workers.manager.orchestrators import new_task
 from workers.manager.orchestrators.decision import RULES, Action, Situation, decide
 from workers.manager.orchestrators.replica_restarts import restart_policy
-from workers.manager.placement.causes import Cause
 
 State = api.TaskState
 MANUAL = (ROOT / "docs/reference/replacement.md").read_text()

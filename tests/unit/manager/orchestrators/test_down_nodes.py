@@ -13,7 +13,7 @@ from tests.unit.manager.orchestrators.scheduled_cluster import (
     service,
     version,
 )
-from workers.manager.placement import data_homes
+from workers.manager.common.placement import data_homes
 
 DELAY = "swarmd.node-loss.delay"
 NEVER = {"swarmd.node-loss": "never"}

@@ -15,11 +15,11 @@ from swarmd.api.scheduling import node_problems
 from swarmd.store import by
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import config, policy, service, version
-from workers.manager.maintenance.server import MaintenanceApi
+from workers.manager.common.facts import facts_of
+from workers.manager.common.placement.local_data import WAIT_SECONDS, left_by_update
+from workers.manager.features.maintenance.server import MaintenanceApi
 from workers.manager.orchestrators import pins
-from workers.manager.placement.local_data import WAIT_SECONDS, left_by_update
 from workers.manager.scheduler.explain_api import ExplainApi
-from workers.manager.states.facts import facts_of
 
 VOLUME = {"type": "VOLUME", "source": "data"}
 NFS = VOLUME | {"volume_options": {"driver_config": {"options": {"type": "nfs"}}}}

@@ -4,7 +4,7 @@ import pytest
 
 from swarmd.api import services, times
 from tests.unit.manager.orchestrators.scheduled_cluster import Update, service, version
-from workers.manager.states.cache import StateCache
+from workers.manager.reports.states import StateCache
 
 
 async def update(cluster, web):

@@ -4,7 +4,7 @@ import pytest
 
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import config, service, version
-from workers.manager.enforcers.constraint_enforcer import unfit_tasks
+from workers.manager.orchestrators.enforcers.constraint_enforcer import unfit_tasks
 
 
 @pytest.mark.parametrize("action", ["PAUSE", "CONTINUE", "ROLLBACK"])

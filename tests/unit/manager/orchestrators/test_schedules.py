@@ -8,7 +8,7 @@ from swarmd.api.jobs import runs
 from swarmd.api.replicas.summary import Summary
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
-from workers.manager.states.facts import facts_of
+from workers.manager.common.facts import facts_of
 
 MINUTE, HOUR = 60, 3600
 Condition = api.RestartPolicy.RestartCondition

@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from swarmd import api
 from tests.support import builders
-from workers.manager import slots
+from workers.manager.common import slots
 
 State = api.TaskState
 

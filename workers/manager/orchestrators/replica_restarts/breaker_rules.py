@@ -25,7 +25,7 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.backoff import Backoff
-from workers.manager.slots import Key, key
+from workers.manager.common.slots import Key, key
 
 FAILURE_THRESHOLD: Final = 5
 WINDOW_SECONDS: Final = 900.0  # the failures must fall within this window

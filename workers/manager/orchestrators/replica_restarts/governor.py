@@ -29,12 +29,12 @@ from swarmd.store import (
     WriteTx,
     by,
 )
-from workers.manager import slots
+from workers.manager.common import slots
+from workers.manager.common.loop import Change, TimedLoop
+from workers.manager.common.placement import affinity
 from workers.manager.orchestrators import event_filters
-from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.replica_restarts import breaker_rules, replacements
 from workers.manager.orchestrators.replica_restarts.breaker_rules import State, Streak
-from workers.manager.placement import affinity
 
 log = get_logger(__name__)
 UPDATED: Final = "the service was updated"

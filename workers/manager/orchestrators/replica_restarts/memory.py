@@ -12,8 +12,8 @@ from swarmd.concurrency import iter_cooperatively
 from swarmd.errors import FailedPreconditionError
 from swarmd.logs import fields, get_logger
 from swarmd.store import AnyChange, Select, Updated, WriteTx, by
+from workers.manager.common.loop import Loop
 from workers.manager.orchestrators import moves
-from workers.manager.orchestrators.loop import Loop
 
 log = get_logger(__name__)
 

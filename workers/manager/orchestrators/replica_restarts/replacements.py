@@ -31,13 +31,13 @@ from swarmd.store import (
     by,
     get_cluster,
 )
-from workers.manager import slots
+from workers.manager.common import slots
+from workers.manager.common.loop import Change, TimedLoop
+from workers.manager.common.placement import affinity, exclusive, hosts
+from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.orchestrators import new_task, recovery, start_order, update_plan, versions
-from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.replica_restarts import restart_policy
 from workers.manager.orchestrators.versions import Purpose
-from workers.manager.placement import affinity, exclusive, hosts
-from workers.manager.placement.dirty import is_dirty
 
 STOP_TIMEOUT_SECONDS: Final = 60.0  # how long to wait for an old task after its grace period
 _READY: Final = api.TaskState.READY

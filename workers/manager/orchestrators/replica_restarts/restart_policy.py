@@ -12,7 +12,7 @@ from swarmd.api import conditions, nodes, services, tasks, times
 from swarmd.api.lifecycle import node_loss, task_restarts
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
-from workers.manager import slots
+from workers.manager.common import slots
 
 
 @dataclass(frozen=True, slots=True)

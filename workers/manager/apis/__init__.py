@@ -1,1 +1,0 @@
-"""Small gRPC services that do not need a package of their own."""

@@ -1,0 +1,230 @@
+"""Read and extend the revisions of a stack.
+
+A stack is not an API object: Docker clients deploy it one service at a time. Consecutive changes by
+one client or deployment therefore form one revision. Services that were created since the history
+was last stored are added to it when it is read.
+"""
+
+import hashlib
+from collections.abc import Iterable, Sequence
+from itertools import pairwise
+from typing import Final
+
+from swarmd import api
+from swarmd.api import labels, supervisor_programs, times
+from swarmd.api.jobs import runs
+from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory, StackRevision
+from swarmd.api.releases import canaries
+from swarmd.store import ReadTx
+from workers.manager.common import cluster_settings
+from workers.manager.common.history import service_history, verdict
+
+MAX_GAP_SECONDS: Final = 60.0
+"""The longest pause within one revision, for clients that may be making unrelated changes."""
+_MAX_BATCH_GAP_SECONDS: Final = 3_600.0  # an update waits for each group to stop
+_ID_LENGTH: Final = 25
+_DEPLOYMENTS: Final = frozenset({RevisionNote.CREATE, RevisionNote.UPDATE})
+SERVICE_ROLLBACKS: Final = frozenset({RevisionNote.ROLLBACK, RevisionNote.AUTOMATIC_ROLLBACK})
+
+
+def stack_of(spec: api.ServiceSpec) -> str:
+    """Return the name of the service's stack, or "" if it has none."""
+    return spec.annotations.labels.get(labels.STACK, "")
+
+
+def history_id(name: str) -> str:
+    """Return the ID of a stack's history. The name is a label value, so it can be any text."""
+    return hashlib.sha256(name.encode()).hexdigest()[:_ID_LENGTH]
+
+
+def list_services(tx: ReadTx, name: str) -> list[api.Service]:
+    return [service for service in tx.services.find() if stack_of(service.spec) == name]
+
+
+def read(tx: ReadTx, name: str, *, ignored_id: str = "") -> StackHistory:
+    """Return a mutable history whose last revision has the stack's current services."""
+    history = StackHistory(id=history_id(name), name=name)
+    if (stored := tx.stack_histories.get(history.id)) is not None:
+        history.CopyFrom(stored)
+    known = history.revisions[-1].members if history.revisions else {}
+    known_ids = {member.service_id: key for key, member in known.items()}
+    current = {service.id: service for service in list_services(tx, name)}
+    for service_id in sorted(known_ids.keys() - current.keys()):
+        note = RevisionNote(time=history.meta.updated_at)
+        add_change(history, known_ids[service_id], None, "removed", note)
+    added = [
+        (service, service_history.read(tx, service)[-1])
+        for service in current.values()
+        if service.id not in known_ids and service.id != ignored_id
+    ]
+    added.sort(key=lambda pair: (bool(pair[1].note.cause), times.seconds(pair[1].note.time)))
+    for service, revision in added:
+        member = StackRevision.Member(service_id=service.id, revision=revision.number)
+        add_change(history, service.spec.annotations.name, member, "added", revision.note)
+    trim(tx, history)
+    return history
+
+
+def add_change(
+    history: StackHistory,
+    service_name: str,
+    member: StackRevision.Member | None,
+    summary: str,
+    note: RevisionNote,
+) -> None:
+    """Add the change of one service to the history. `member` is None if it was removed."""
+    last = history.revisions[-1] if history.revisions else StackRevision()
+    if last.number and _continues(last, service_name, note):
+        last.note.time.CopyFrom(note.time)
+        if note.origin.batch:  # The earlier operations of the batch may have succeeded.
+            last.note.origin.CopyFrom(note.origin)
+            last.outcome = last.outcome if has_failed(last) else StackRevision.UNKNOWN
+    else:
+        last = history.revisions.add(number=last.number + 1, members=last.members, note=note)
+        if note.cause != RevisionNote.STACK_ROLLBACK:
+            last.note.ClearField("restored")  # it is the number of a service's revision
+    last.changes[service_name] = summary
+    if member is not None:
+        last.members[service_name].CopyFrom(member)
+    elif service_name in last.members:
+        del last.members[service_name]
+
+
+def add_recovery(history: StackHistory, note: RevisionNote) -> None:
+    """Add a revision with the services of the last one, which failed but works now."""
+    last = history.revisions[-1]
+    changes = dict.fromkeys(last.changes, f"as in revision {last.number}")
+    history.revisions.add(number=last.number + 1, members=last.members, note=note, changes=changes)
+
+
+def trim(tx: ReadTx, history: StackHistory) -> None:
+    """Delete the revisions beyond the cluster's limit."""
+    limit = cluster_settings.read(tx).revision_history_limit
+    while len(history.revisions) > limit and drop_oldest(history):
+        pass
+
+
+def drop_oldest(history: StackHistory) -> bool:
+    """Delete the oldest revision that no rollback needs, and return whether there was one."""
+    earlier = history.revisions[:-1]
+    succeeded = [item for item in earlier if item.outcome == StackRevision.SUCCEEDED]
+    needed = {item.number for item in (*succeeded[-1:], last_working(earlier)) if item}
+    for index, revision in enumerate(earlier):
+        if revision.number not in needed:
+            del history.revisions[index]
+            return True
+    return False
+
+
+def mark_failures(tx: ReadTx, history: StackHistory, current: Iterable[Revision] = ()) -> None:
+    """Derive failures from the stored verdicts of services, and from their `current` bad revisions.
+
+    A revision fails if every service that it changed is bad. One without an outcome also fails with
+    any bad service that affects the whole stack.
+    """
+    pending = {revision.id: revision for revision in current}
+    for revision in (item for item in history.revisions if not has_failed(item)):
+        changed = revision.changes.keys() & revision.members.keys()
+        has_succeeded = revision.outcome == StackRevision.SUCCEEDED
+        bad = {}
+        for name in changed if has_succeeded else revision.members:
+            key = f"{revision.members[name].service_id}-{revision.members[name].revision}"
+            item = pending.get(key) or tx.revisions.get(key)
+            if item and (key in pending or item.failed):
+                bad[name] = item.spec
+        is_down = any(_affects_stack(bad[name], is_changed=name in changed) for name in bad)
+        if (changed and changed <= bad.keys()) or (is_down and not has_succeeded):
+            revision.outcome = StackRevision.FAILED
+
+
+def _affects_stack(spec: api.ServiceSpec, *, is_changed: bool) -> bool:
+    """No deployment waits for a scheduled job. Supervisor's programs change one by one."""
+    is_program = supervisor_programs.identify(spec.annotations) is not None
+    return not runs.has_schedule(api.Service(spec=spec)) and (is_changed or not is_program)
+
+
+def read_with_failures(tx: ReadTx, name: str, now: float) -> StackHistory:
+    """Read the history, including the failures of current services, which are not stored yet."""
+    history = read(tx, name)
+    bad = (service for service in list_services(tx, name) if verdict.is_bad(tx, service, now))
+    mark_failures(tx, history, (service_history.read(tx, service)[-1] for service in bad))
+    return history
+
+
+def read_service(tx: ReadTx, service: api.Service) -> list[Revision]:
+    """Return a service's revisions. Those that failed with their stack are marked as failed too.
+
+    Another service may have caused the failure, but this one cannot be assumed to work without it.
+    """
+    history = service_history.read(tx, service)
+    stack = tx.stack_histories.get(history_id(stack_of(service.spec))) or StackHistory()
+    for index, (revision, following) in enumerate(pairwise(list(history))):
+        member = StackRevision.Member(service_id=revision.service_id, revision=revision.number)
+        name = revision.spec.annotations.name
+        outcomes = {
+            has_failed(item) for item in stack.revisions if item.members.get(name) == member
+        }
+        if following.note.cause == RevisionNote.STACK_ROLLBACK and outcomes == {True}:
+            history[index] = Revision(failed=True)
+            history[index].MergeFrom(revision)
+    return history
+
+
+def canary_starts(history: StackHistory, current: Iterable[api.Service]) -> list[StackRevision]:
+    """Return the revisions that gave these services their active canaries."""
+    names = (service.spec.annotations.name for service in current if canaries.is_active(service))
+    changes = ([item for item in history.revisions if name in item.changes] for name in names)
+    return [own[-1] for own in changes if own and own[-1].note.cause == RevisionNote.CANARY]
+
+
+def declared_replicas(history: StackHistory, number: int) -> dict[str, int]:
+    """Return the replica counts in a revision's file, for those that later files have changed."""
+    counts: dict[str, int] = {}
+    for revision in reversed(history.revisions):
+        if revision.number > number:
+            counts.update(revision.replicas_before)
+    return counts
+
+
+def has_failed(revision: StackRevision) -> bool:
+    return revision.outcome in (StackRevision.FAILED, StackRevision.INTERRUPTED)
+
+
+def last_working(history: Sequence[StackRevision]) -> StackRevision | None:
+    """Return the newest revision that has services and is not known to have failed."""
+    return next((item for item in reversed(history) if item.members and not has_failed(item)), None)
+
+
+def _continues(last: StackRevision, service_name: str, note: RevisionNote) -> bool:
+    """Return whether a change is part of the operation that made the last revision."""
+    causes = {last.note.cause, note.cause}
+    gap = times.seconds(note.time) - times.seconds(last.note.time)
+    if len(causes) > 1 and not causes <= _DEPLOYMENTS:
+        return False
+    if note.origin.batch:
+        return last.note.origin.batch == note.origin.batch and gap <= _MAX_BATCH_GAP_SECONDS
+    if last.note.origin != note.origin:
+        return False
+    if note.origin.deploys_stack or note.cause == RevisionNote.UNKNOWN:
+        return True
+    is_open = last.outcome != StackRevision.SUCCEEDED and service_name not in last.changes
+    return is_open and gap <= MAX_GAP_SECONDS
+
+
+def before_last_deployment(history: Sequence[StackRevision]) -> StackRevision | None:
+    """Return the last working revision before the last deployment.
+
+    Rollbacks of single services are skipped, because the revision before one is the failed release.
+    They can also split a deployment into several revisions.
+    """
+    candidates = list(history)
+    deployment = None
+    for index, revision in reversed(list(enumerate(history))):
+        note = revision.note
+        if note.cause in SERVICE_ROLLBACKS:
+            continue
+        if deployment is not None and not (deployment.deploys_stack and note.origin == deployment):
+            break
+        deployment = note.origin
+        del candidates[index:]
+    return None if deployment is None else last_working(candidates)

@@ -1,1 +1,0 @@
-"""Garbage collection of old tasks, unused secret and config versions, and freed memory."""

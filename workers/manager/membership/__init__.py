@@ -1,0 +1,1 @@
+"""This manager's place in the cluster: startup, quorum, leadership, certificates and keys."""

@@ -1,1 +1,0 @@
-"""Manager monitoring: metrics, debug endpoints, peer health checks and clock jumps."""

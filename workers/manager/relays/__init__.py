@@ -1,0 +1,1 @@
+"""Services that pass on logs, calls and store events between clients and nodes."""

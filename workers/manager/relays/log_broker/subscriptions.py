@@ -1,0 +1,176 @@
+"""The state of a log subscription."""
+
+import asyncio
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from swarmd import api
+from swarmd.api import tasks, times
+from swarmd.api.runtime import task_logs
+from swarmd.api.settings import kinds
+from swarmd.errors import SwarmError
+from swarmd.store import ReadTx, by
+from workers.manager.relays.log_broker.outbox import Outbox
+from workers.manager.relays.log_broker.sequencer import Sequencer
+
+_RUNNING: Final = api.TaskState.RUNNING
+_MAX_LISTED: Final = 20
+
+
+class IncompleteError(SwarmError):
+    """Some logs could not be retrieved. The message lists the affected nodes and tasks."""
+
+    def __init__(self, reasons: list[str]) -> None:
+        listed = reasons[:_MAX_LISTED]
+        more = [f"and {len(reasons) - _MAX_LISTED} more"] if len(reasons) > _MAX_LISTED else []
+        super().__init__(f"the log is incomplete: {', '.join([*listed, *more])}")
+
+
+class Subscription:
+    """A SubscribeLogs request and the progress of its nodes.
+
+    Unless it follows the logs, a subscription ends when every node has finished or failed.
+    """
+
+    def __init__(
+        self, subscription_id: str, selector: api.LogSelector, options: api.LogSubscriptionOptions
+    ) -> None:
+        self.id = subscription_id
+        self.options = options
+        self.follow = options.follow
+        self.selector = selector
+        self.outbox = Outbox(subscription_id)
+        self.sequencer = Sequencer(self.outbox)
+        self.finished = asyncio.Event()
+        self._last_timestamps: dict[str, Timestamp] = {}  # by node ID
+        self._task_ids = frozenset(selector.task_ids)
+        self._service_ids = frozenset(selector.service_ids)
+        self._all_nodes: set[str] = set()
+        self._unfinished: set[str] = set()
+        self._without_tasks: set[str] = set()  # nodes that may only have retained logs
+        self._pending: dict[str, str] = {}
+        self._failures: dict[str, str] = {}
+
+    @property
+    def nodes(self) -> frozenset[str]:
+        """The nodes that are expected to send more logs."""
+        return frozenset(self._all_nodes if self.follow else self._unfinished)
+
+    def expects(self, node_id: str) -> bool:
+        """Return whether the node is in `nodes`, without copying them."""
+        return node_id in (self._all_nodes if self.follow else self._unfinished)
+
+    @property
+    def unresponsive(self) -> frozenset[str]:
+        """The nodes that have not responded at all."""
+        return frozenset(self.nodes - self._last_timestamps.keys())
+
+    def message(self, node_id: str, *, close: bool = False) -> api.SubscriptionMessage:
+        """Build the subscription message for a node.
+
+        A node that reconnects resumes from the timestamp of its last message.
+        """
+        message = api.SubscriptionMessage(
+            id=self.id, selector=self.selector, options=self.options, close=close
+        )
+        if node_id in self._last_timestamps:
+            message.options.tail = 0
+            message.options.since.CopyFrom(self._last_timestamps[node_id])
+        return message
+
+    def _record_progress(self, node_id: str, messages: Sequence[api.LogMessage]) -> None:
+        """Record the latest timestamp that the node has sent."""
+        last = self._last_timestamps.setdefault(node_id, self.options.since)
+        self._last_timestamps[node_id] = max(
+            [last, *(entry.timestamp for entry in messages)], key=times.seconds
+        )
+
+    async def publish(self, node_id: str, messages: Sequence[api.LogMessage]) -> None:
+        """Pass on a node's messages, in time order unless the subscription follows the logs."""
+        self._record_progress(node_id, messages)
+        if self.follow:
+            await self.outbox.put(messages)
+        else:
+            await self.sequencer.put(node_id, messages)
+
+    def selects(self, task: api.Task) -> bool:
+        """Return whether the selector includes the task or its service."""
+        return task.id in self._task_ids or task.service_id in self._service_ids
+
+    def match(self, tx: ReadTx, connected: Iterable[str]) -> list[str]:
+        """Resolve the selector and return the newly matched nodes.
+
+        The store does not record where removed tasks ran, so their logs and those of a service
+        are also requested from all `connected` nodes that retain logs.
+        """
+        new = self._add_nodes(self.selector.node_ids)
+        for task in self._tasks(tx):
+            # The logs of a removed node are gone for good, so they cannot fail its services' logs.
+            if not task.node_id or tx.nodes.get(task.node_id) or task.id in self._task_ids:
+                new += self.add_task(task)
+        if self._service_ids or any(tx.tasks.get(key) is None for key in self._task_ids):
+            others = self._add_nodes(key for key in connected if _retains_logs(tx.nodes.get(key)))
+            self._without_tasks.update(others)
+            new += others
+        self._check_finished()
+        return new
+
+    def add_task(self, task: api.Task) -> list[str]:
+        """Add a selected task and return its node if that node is new."""
+        if task.node_id:
+            self._pending.pop(task.id, None)
+            self._without_tasks.discard(task.node_id)
+            return self._add_nodes([task.node_id])
+        if not tasks.has_completed(task):  # a rollback may have skipped it
+            self._pending[task.id] = f"task {tasks.name(task)} has not been scheduled"
+        return []
+
+    def finish_node(self, node_id: str, failure: str = "") -> None:
+        """Mark a node as finished. A failure is reported when the stream ends."""
+        if not self.expects(node_id):
+            return
+        if failure:
+            self._failures[node_id] = failure
+        self.sequencer.finish(node_id)
+        self._unfinished.discard(node_id)
+        self._check_finished()
+
+    def lose_node(self, node_id: str, failure: str) -> None:
+        """Finish a node that is down or disconnected, which matters only if it has any logs."""
+        has_logs = node_id not in self._without_tasks or node_id in self._last_timestamps
+        self.finish_node(node_id, failure if has_logs else "")
+
+    def check(self) -> None:
+        """Raise IncompleteError if any logs are missing."""
+        reasons = [*self._failures.values(), *self._pending.values()]
+        if reasons:
+            raise IncompleteError(reasons)
+
+    def _tasks(self, tx: ReadTx) -> Iterator[api.Task]:
+        """Yield the selected tasks. Unstarted tasks of a service only count when following."""
+        for task_id in self._task_ids:
+            task = tx.tasks.get(task_id)
+            if task is not None:
+                yield task
+        for service_id in self._service_ids:
+            for task in tx.tasks.find(by.service(service_id)):
+                if self.follow or task.status.state >= _RUNNING:
+                    yield task
+
+    def _add_nodes(self, node_ids: Iterable[str]) -> list[str]:
+        new = [node_id for node_id in dict.fromkeys(node_ids) if node_id not in self._all_nodes]
+        self._all_nodes.update(new)
+        self._unfinished.update(new)
+        self.sequencer.expect(new)
+        return new
+
+    def _check_finished(self) -> None:
+        if not self.follow and not self._unfinished:
+            self.finished.set()
+
+
+def _retains_logs(node: api.Node | None) -> bool:
+    is_up = node is not None and node.status.state != api.NodeStatus.State.DOWN
+    return node is not None and is_up and kinds.reads(node, task_logs.FEATURE)

@@ -1,0 +1,1 @@
+"""Components that observe the cluster and notify operators. They do not change what runs."""

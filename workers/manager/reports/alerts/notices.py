@@ -1,0 +1,63 @@
+"""The documented fields of an alert, from which every format is built."""
+
+from dataclasses import dataclass
+
+from swarmd.api import times
+from swarmd.api.protos.alerts_pb2 import Alert
+from swarmd.store import ReadTx, get_cluster
+from workers.manager.reports.alerts.detection import default_severity
+from workers.manager.reports.alerts.text import format_time, sanitize, single_line
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Notice:
+    """An alert whose text can leave the cluster. Those before `topic` are released fields."""
+
+    version: int = 1
+    id: str
+    event: str
+    status: str
+    severity: str
+    time: str
+    text: str
+    count: int
+    cluster_id: str
+    service: str
+    service_id: str
+    node: str
+    node_id: str
+    topic: str
+    """The ID of the topic. It is empty for a test, and for an alert that 0.3.0 queued."""
+    replaced_severity: str = ""
+
+    @property
+    def is_resolved(self) -> bool:
+        return self.status == "resolved"
+
+
+def of(tx: ReadTx, alert: Alert, topic: str = "") -> Notice:
+    """Return the notice for an alert, whichever release stored it."""
+    cluster = get_cluster(tx)
+    repeats = f" ({alert.count} times)" if alert.count > 1 else ""
+    return Notice(
+        id=single_line(alert.id),
+        event=single_line(alert.event),
+        status="resolved" if alert.resolved else "firing",
+        severity=single_line(alert.severity) or _older_severity(alert),
+        time=format_time(alert.at.seconds if times.is_valid(alert.at) else 0),
+        text=single_line(sanitize(alert.message) + repeats),
+        count=alert.count,
+        cluster_id=single_line(cluster.id if cluster else ""),
+        service=single_line(alert.service_name),
+        service_id=single_line(alert.service_id),
+        node=single_line(alert.node_name),
+        node_id=single_line(alert.node_id),
+        topic=topic,
+        replaced_severity=single_line(alert.replaced_severity),
+    )
+
+
+def _older_severity(alert: Alert) -> str:
+    """Return the severity of an alert that a version before 0.7.0 has stored."""
+    ends_outage = alert.event in ("node.recovered", "node.removed")
+    return default_severity("node.down" if ends_outage else alert.event)

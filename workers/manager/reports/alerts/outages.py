@@ -1,0 +1,162 @@
+"""Derive alerts from the states of services. They add only a delay."""
+
+import math
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Final
+
+from swarmd import api
+from swarmd.api import services, tasks, times
+from swarmd.api.conditions import TaskCondition
+from swarmd.api.replicas import failures, slots
+from swarmd.api.replicas.state import PROBLEMS, STALL_SECONDS, WORKING, Cause, Replica, State
+from swarmd.api.replicas.summary import Summary
+from swarmd.store import ReadTx, by
+from workers.manager.reports.alerts.detection import (
+    HEALTH,
+    RESOLVED,
+    Observation,
+    about,
+    job_failure,
+    observation,
+)
+from workers.manager.reports.alerts.text import format_time
+from workers.manager.reports.journal import local_exits
+
+PROBLEM_SECONDS: Final = 60.0
+_NEEDS_NODE: Final = frozenset({State.PENDING, State.UNREACHABLE, State.OVERDUE})
+
+
+def observe_exit(task: api.Task, service: api.Service) -> Observation:
+    """Return the warning for a task that has crashed."""
+    moment = format_time(tasks.since(task))
+    message = f"at {moment}, task {tasks.name(task)}{failures.describe(task.status.err)}"
+    return observation(f"exit/{service.id}", task.id, about(service), "service.exited", message)
+
+
+def observe_local_exits(
+    new: api.Task, old: api.Task, service: api.Service
+) -> Iterator[Observation]:
+    """Yield a warning for each crash after which the node has restarted the task itself."""
+    for ended in local_exits.find_new(new, old):
+        if failures.has_crashed(local_exits.as_task(new, ended)):
+            message = (
+                f"at {format_time(ended.at)}, while no manager was reachable, task"
+                f" {tasks.name(new)}{failures.describe(ended.err)}"
+            )
+            topic, occurrence = f"exit/{service.id}", f"{new.id} {ended.at}"
+            yield observation(topic, occurrence, about(service), "service.exited", message)
+
+
+def observe_missed_exit(tx: ReadTx, service: api.Service, since: float) -> Iterator[Observation]:
+    """Yield the last crash, if a leader has stored it but ended before it could report it."""
+    topics = filter(None, (tx.alerts.get(f"{name}/{service.id}") for name in ("exit", HEALTH)))
+    since = max([since, *(times.seconds(topic.latest.at) for topic in topics)])
+    crashed = [
+        task
+        for task in tx.tasks.find(by.service(service.id))
+        if failures.has_failed(task) and tasks.since(task) > since and _was_restarted(task)
+    ]
+    if crashed:
+        yield observe_exit(max(crashed, key=tasks.since), service)
+
+
+def _was_restarted(task: api.Task) -> bool:
+    is_own = not (tasks.belongs_to_job(task) or TaskCondition.STOPPED_EXTERNALLY.holds(task.status))
+    return is_own and task.status.state == api.TaskState.FAILED and slots.may_restart(task)
+
+
+@dataclass(slots=True)
+class Timers:
+    """When each part of a service that is not working has to be reported, in monotonic time."""
+
+    _deadlines: dict[tuple[object, float], float] = field(default_factory=dict)
+
+    def update(self, summary: Summary, now: float) -> float:
+        """Start and cancel timers, and return the seconds until the first one expires."""
+        known = self._deadlines
+        self._deadlines = {key: known.get(key, now + key[1]) for key in _delays(summary)}
+        return min(self._deadlines.values(), default=math.inf) - now
+
+
+def _delays(summary: Summary) -> Iterator[tuple[object, float]]:
+    is_job = services.is_job(summary.service)
+    states: dict[object, State] = {}
+    for item in summary.not_working:
+        if item.cause is Cause.NOT_LISTENING:  # Its node has already waited.
+            yield item.slot.key, 0.0
+        # `observe_job` reports the failures of jobs.
+        if not (is_job and (item.state is State.FAILED or item.cause is Cause.CRASH_LOOP)):
+            # The runs of a worker that recycles can be too short to be seen.
+            states[item.task.id if item.recycles else item.slot.key] = item.state
+    if summary.state is State.OVERDUE or (
+        not states and summary.state in (State.PENDING, State.STARTING)
+    ):
+        states[None] = summary.state
+    for key, state in states.items():
+        yield key, STALL_SECONDS
+        is_planned = state is State.WAITING or (state in _NEEDS_NODE and summary.is_in_maintenance)
+        if state in PROBLEMS and not is_planned:
+            yield key, PROBLEM_SECONDS
+
+
+def observe_job(summary: Summary, since: float) -> Iterator[Observation]:
+    """Yield the failure of a job's run, unless it ended before `since` or has a schedule."""
+    for replica in summary.not_working if services.is_job(summary.service) else ():
+        if replica.cause is Cause.CRASH_LOOP:
+            yield job_failure(summary.service, f"is failing repeatedly: {replica.reason}")
+        elif (
+            replica.state is State.FAILED
+            and not summary.has_schedule
+            and tasks.since(replica.task) > since
+        ):
+            yield job_failure(summary.service, f"failed: {replica.reason}")
+
+
+def observe_state(summary: Summary, *, is_down: bool, stable_at: float) -> Observation | None:
+    """Return the service's problem or its end. A recovery needs tasks older than `stable_at`."""
+
+    def report(event: str, occurrence: str, text: str) -> Observation:
+        topic, message = f"{HEALTH}/{summary.service.id}", f"service {summary.name} {text}"
+        return observation(topic, occurrence, about(summary.service), f"service.{event}", message)
+
+    def having(cause: Cause) -> list[Replica]:
+        candidates = () if services.is_job(summary.service) else summary.not_working
+        return [item for item in candidates if item.cause is cause]
+
+    if summary.state is State.STOPPED:
+        return report("stopped", RESOLVED, "was stopped")
+    if looping := having(Cause.CRASH_LOOP):
+        version = max(item.slot.newest.spec_version.index for item in summary.replicas)
+        return report("crash-loop", f"loop {version}", f"is crash-looping: {_describe(looping[0])}")
+    if failed := having(Cause.NOT_RESTARTED):
+        last = max(failed, key=lambda item: tasks.since(item.task))
+        return report("failed", last.task.id, f"has a failed replica: {_describe(last)}")
+    if unhealthy := having(Cause.WITHDRAWN):
+        count = f"{len(unhealthy)} of {len(summary.replicas)}"
+        return report(
+            "unhealthy", "unhealthy", f"has {count} replicas unhealthy: {_describe(unhealthy[0])}"
+        )
+    if is_down:
+        text = f"is {summary.state}: {summary.reason}"
+        if summary.not_working and summary.state is not State.OVERDUE:
+            text = f"is {summary.not_working[0].state}: {_describe(summary.not_working[0])}"
+        return report("down", "down", text)
+    is_working = not summary.not_working and summary.state in (
+        *WORKING,
+        State.PAUSED,
+        State.UPDATING,
+    )
+    has_recovered = is_working and all(_is_stable(item, stable_at) for item in summary.replicas)
+    return report("recovered", RESOLVED, "has recovered") if has_recovered else None
+
+
+def _is_stable(replica: Replica, stable_at: float) -> bool:
+    if not replica.is_serving or tasks.since(replica.task) <= stable_at:
+        return True
+    failure = failures.last(replica.task)
+    return replica.recycles and not (failure and failure.at > stable_at)
+
+
+def _describe(replica: Replica) -> str:
+    return f"{replica.name}: {replica.reason}"

@@ -1,1 +1,0 @@
-"""Read, serve and record the states of services. See `swarmd.api.replicas`."""
