@@ -15,9 +15,9 @@ from swarmd.state.task_dirs import TaskDirs
 from tests.fakes.dispatcher import Type, change
 from tests.support.docker_engine import Dockerd, container_task, docker_engine
 from tests.support.host_engine import host_engine, host_task
+from workers.agent.common.problems import Problems
 from workers.agent.executors.choose import Engines
 from workers.agent.networks.router import TrafficRouter
-from workers.agent.problems import Problems
 from workers.agent.session.reporter import Reporter
 from workers.agent.tasks.task_db import TaskDb
 from workers.agent.tasks.task_manager import TaskManager

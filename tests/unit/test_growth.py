@@ -37,7 +37,7 @@ from tests.unit.manager.deployments.stacks import Stacks
 from tests.unit.manager.orchestrators.cluster import Cluster, State, _is_loop_idle
 from workers.agent.executors.supervisor.plugin.groups import TaskGroups
 from workers.agent.executors.supervisor.plugin.task import TaskProcess
-from workers.agent.status.rows import Rows
+from workers.agent.reports.status_rows import Rows
 
 SIZES = (200, 2_000)
 

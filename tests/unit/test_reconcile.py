@@ -7,7 +7,7 @@ import pytest
 
 from swarmd.api.scheduling.node_problems import ProblemKind
 from tests.fakes.clock import FakeClock
-from workers.agent.problems import Problems
+from workers.agent.common.problems import Problems
 from workers.common import reconcile
 from workers.common.reconcile import Failures, ReconcileLoop, reporting_to
 

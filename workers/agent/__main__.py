@@ -48,12 +48,10 @@ from workers.agent.calls.signals import reload_tasks, signal_tasks
 from workers.agent.calls.stats import send_stats
 from workers.agent.certificates.enrollment import enroll
 from workers.agent.certificates.renewal import Renewal
-from workers.agent.copied_state import separate_from_original
+from workers.agent.common.problems import Problems
+from workers.agent.common.remotes import Remotes
 from workers.agent.executors.choose import Engines, choose_engines
-from workers.agent.offline import run_offline
-from workers.agent.problems import Problems
-from workers.agent.remotes import Remotes
-from workers.agent.runtime import NodeHost, Runtime
+from workers.agent.reports.worker_metrics import serve_metrics
 from workers.agent.session import witness
 from workers.agent.session.address_monitor import watch_address
 from workers.agent.session.description import Describer
@@ -62,7 +60,9 @@ from workers.agent.session.problem_publisher import ProblemPublisher
 from workers.agent.session.vitals import VitalsSampler
 from workers.agent.task_logs.retained import RetainedLogs
 from workers.agent.tasks.task_db import TaskDb
-from workers.agent.worker_metrics import serve_metrics
+from workers.agent.wiring.copied_state import separate_from_original
+from workers.agent.wiring.offline import run_offline
+from workers.agent.wiring.runtime import NodeHost, Runtime
 from workers.common.dialer import Dialer
 from workers.common.program import run_worker
 

@@ -38,7 +38,7 @@ from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import check_clock
 from swarmd.state import peers_file
 from swarmd.state.peers_file import Remote
-from workers.agent.remotes import BAD, GOOD, Remotes
+from workers.agent.common.remotes import BAD, GOOD, Remotes
 from workers.agent.session.address_monitor import AddressChangedError
 from workers.agent.session.description import DescriptionChangedError
 from workers.agent.session.log_publisher import LogPublisher

@@ -17,7 +17,7 @@ from swarmd.state import task_file
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_file import Record
 from swarmd.store import MemoryBackend, Row
-from workers.agent.problems import Problems
+from workers.agent.common.problems import Problems
 from workers.agent.tasks.task_db import TaskDb
 from workers.simulation.clock import SimulatedClock
 

@@ -18,11 +18,11 @@ from swarmd.state.peers_file import Remote
 from swarmd.state.task_dirs import DISK_EXECUTOR
 from workers.agent.agent import Agent
 from workers.agent.calls.data import DataHandler
+from workers.agent.common.problems import Problems
+from workers.agent.common.remotes import Remotes
 from workers.agent.executors.choose import Engines
-from workers.agent.problems import Problems
-from workers.agent.remotes import Remotes
-from workers.agent.runtime import Runtime
 from workers.agent.session.problem_publisher import ProblemPublisher
+from workers.agent.wiring.runtime import Runtime
 from workers.common.program import SHARED_THREADS
 from workers.simulation import coverage
 from workers.simulation.clock import SimulatedClock

@@ -21,9 +21,9 @@ from tests.support.docker_engine import (
     secret_file,
     state_directory,
 )
+from workers.agent.common.problems import Problems
 from workers.agent.executors.docker import ownership
 from workers.agent.executors.errors import ExecutorError
-from workers.agent.problems import Problems
 
 pytestmark = pytest.mark.timeout(120)
 

@@ -28,7 +28,7 @@ from tests.support import builders
 from tests.support.cluster import wait
 from workers.agent.certificates.enrollment import enroll
 from workers.agent.certificates.renewal import Renewal
-from workers.agent.remotes import Remotes
+from workers.agent.common.remotes import Remotes
 from workers.common.dialer import Dialer
 from workers.manager.membership.ca.server import CAServer
 from workers.manager.membership.ca.signer import Signer

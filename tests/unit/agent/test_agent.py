@@ -20,7 +20,7 @@ from swarmd.rpc.errors import from_status
 from swarmd.state.peers_file import Remote
 from tests.fakes.clock import FakeClock
 from workers.agent.agent import Agent
-from workers.agent.remotes import Remotes
+from workers.agent.common.remotes import Remotes
 from workers.agent.session.manager_contact import ManagerContact
 from workers.agent.session.reporter import Reporter
 from workers.manager.dispatcher.sessions import NodeNotRegisteredError

@@ -12,6 +12,7 @@ from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.state import cache_files
 from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock
+from workers.agent.common.problems import Problems
 from workers.agent.executors.choose import choose_engines
 from workers.agent.executors.docker import ownership
 from workers.agent.networks.discovery import Discovery
@@ -20,7 +21,6 @@ from workers.agent.networks.isolation.forwarding import Forwarding
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.overlay.encryption import Encryption
 from workers.agent.networks.routing import Routing
-from workers.agent.problems import Problems
 from workers.names.setup import load_snapshot
 
 ENGINE = "unix:///nonexistent/docker.sock"

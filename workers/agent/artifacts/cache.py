@@ -39,7 +39,7 @@ from swarmd.system.trees import remove_tree
 from workers.agent.artifacts import writable
 from workers.agent.artifacts.links import CurrentLinks
 from workers.agent.artifacts.managers import Managers
-from workers.agent.reclaimer import Reclaimer, Shortage
+from workers.agent.common.reclaimer import Reclaimer, Shortage
 from workers.common.reconcile import Failures
 
 log = get_logger(__name__)

@@ -21,7 +21,7 @@ from swarmd.clock import Clock
 from swarmd.concurrency import time_limit
 from swarmd.errors import NotFoundError, SwarmError, UnavailableError, UnimplementedError
 from swarmd.rpc.errors import from_rpc_error
-from workers.agent.remotes import Remotes
+from workers.agent.common.remotes import Remotes
 
 _CALL_SECONDS: Final = 30.0
 _RETRY_SECONDS: Final = 1.0

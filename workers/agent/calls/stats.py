@@ -10,7 +10,7 @@ from swarmd.api.protos.stats_pb2 import StatsRequest, StatsResponse, TaskStats
 from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError
 from swarmd.rpc.node_calls import NodeStream, decode
-from workers.agent import usage
+from workers.agent.common import usage
 from workers.agent.tasks.task_set import TaskSet
 
 _MAX_WINDOW_SECONDS: Final = 5.0

@@ -31,7 +31,7 @@ from workers.agent.certificates.enrollment import (
     replace_misdated,
     wait_issued,
 )
-from workers.agent.remotes import BAD, Remotes
+from workers.agent.common.remotes import BAD, Remotes
 from workers.common.dialer import Dialer
 from workers.common.reconcile import Failures
 

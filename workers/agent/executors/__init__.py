@@ -21,9 +21,9 @@ if TYPE_CHECKING:
     from swarmd.api.conditions import StopReason
     from workers.agent.artifacts.cache import ArtifactCache
     from workers.agent.artifacts.managers import Managers
+    from workers.agent.common.reclaimer import Reclaimer, Shortage
     from workers.agent.executors.health import Health, Probe, Processes, Updates
     from workers.agent.executors.supervisor.messages import HeldSocket
-    from workers.agent.reclaimer import Reclaimer, Shortage
 
 
 @dataclass(frozen=True, slots=True)

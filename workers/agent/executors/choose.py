@@ -19,6 +19,8 @@ from swarmd.errors import CannotBootError, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import StateDir
 from workers.agent.artifacts.managers import Managers
+from workers.agent.common.problems import Problems
+from workers.agent.common.reclaimer import Reclaimer
 from workers.agent.executors import (
     Controller,
     Dependencies,
@@ -30,8 +32,6 @@ from workers.agent.executors import (
 )
 from workers.agent.executors.docker import ownership
 from workers.agent.executors.errors import RejectedError
-from workers.agent.problems import Problems
-from workers.agent.reclaimer import Reclaimer
 
 log = get_logger(__name__)
 

@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.api.scheduling import node_problems
 from swarmd.clock import Clock
 from swarmd.concurrency import wait_event
-from workers.agent.problems import Problems
+from workers.agent.common.problems import Problems
 from workers.agent.session.description import DescriptionChangedError
 
 _MIN_INTERVAL_SECONDS: Final = 0.25

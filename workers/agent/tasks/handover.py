@@ -20,9 +20,9 @@ from swarmd.concurrency import time_limit
 from workers.agent.executors import health
 from workers.agent.executors.errors import GoneError, RejectedError, TemporaryError
 from workers.agent.executors.health import HealthCheck, Processes, Result
-from workers.agent.probes import Prober, acceptance
-from workers.agent.probes.acceptance import Acceptor
 from workers.agent.tasks import shared_addresses
+from workers.agent.tasks.probes import Prober, acceptance
+from workers.agent.tasks.probes.acceptance import Acceptor
 
 _MIN_WAIT_SECONDS: Final = 30.0
 _LOCATE_SECONDS: Final = 30.0

@@ -9,7 +9,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api.lifecycle import memory_restarts
 from swarmd.clock import Clock
-from workers.agent import usage
+from workers.agent.common import usage
 
 SAMPLE_SECONDS: Final = 5.0
 SAMPLES_ABOVE: Final = 3  # consecutive; a short peak does not cause a restart

@@ -11,7 +11,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api.networking.sockets import Address, TcpAddress, UnixAddress
 from swarmd.api.settings import options
-from workers.agent.probes.ownership import Listeners
+from workers.agent.tasks.probes.ownership import Listeners
 
 _FIX: Final = "use --socket, or --update-order stop-first"
 _PORT_FIX: Final = "use --socket, --private-network or --auto-port, or --update-order stop-first"

@@ -23,7 +23,7 @@ from swarmd.state import task_file
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_file import Changes, Record, Row, TaskFile
 from swarmd.state.write_behind import WriteBehind
-from workers.agent.problems import Problems
+from workers.agent.common.problems import Problems
 
 T = TypeVar("T")
 _DAMAGE_WARNING_SECONDS: Final = 600.0

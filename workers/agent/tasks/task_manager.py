@@ -25,10 +25,10 @@ from swarmd.system.shortages import is_shortage
 from workers.agent.executors import Controller, Monitored, Reloadable, errors
 from workers.agent.executors.health import Processes
 from workers.agent.networks.router import TrafficRouter
-from workers.agent.probes import Prober
 from workers.agent.tasks import task_steps
 from workers.agent.tasks.controller_handle import ControllerHandle, Resolve
 from workers.agent.tasks.handover import FindPeers
+from workers.agent.tasks.probes import Prober
 from workers.agent.tasks.reloads import run_command
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.statuses import Statuses

@@ -24,14 +24,12 @@ from swarmd.logs import fields, get_logger
 from swarmd.state.task_dirs import TaskDirs
 from swarmd.state.task_file import Record
 from workers.agent.artifacts.cache import ArtifactCache
-from workers.agent.csi.volume_set import VolumeSet, tasks_using
 from workers.agent.executors import Controller, Dependencies
 from workers.agent.executors.choose import Engines
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.leases.holder import Guard, LeaseHolder
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.router import TrafficRouter
-from workers.agent.probes import Prober
 from workers.agent.session.assignments import changes
 from workers.agent.session.manager_contact import ManagerContact
 from workers.agent.session.reporter import Reporter
@@ -39,11 +37,13 @@ from workers.agent.tasks import boots
 from workers.agent.tasks.adoption import Adoption
 from workers.agent.tasks.cleanup import Cleanup
 from workers.agent.tasks.config_cache import ConfigCache
+from workers.agent.tasks.csi.volume_set import VolumeSet, tasks_using
 from workers.agent.tasks.dependencies import DependencySet
 from workers.agent.tasks.gates import Gates
 from workers.agent.tasks.handover import Peer
 from workers.agent.tasks.local_restarts import LocalRestarts
 from workers.agent.tasks.outages import Outages
+from workers.agent.tasks.probes import Prober
 from workers.agent.tasks.start_conditions import StartConditions, is_local_boot_job
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.statuses import Statuses

@@ -25,10 +25,10 @@ from workers.agent.executors import Controller, Monitored, RunsBuild, RunsChecks
 from workers.agent.executors.errors import AlreadyStartedError, ExitError
 from workers.agent.executors.health import Health, HealthState, Updates
 from workers.agent.networks.router import TrafficRouter
-from workers.agent.probes import Prober
 from workers.agent.tasks import memory_watch, temporary_watch
 from workers.agent.tasks.controller_handle import Resolve
 from workers.agent.tasks.handover import FindPeers, Handover
+from workers.agent.tasks.probes import Prober
 from workers.agent.tasks.reloads import reload_task
 from workers.agent.tasks.task_record import TaskRecord
 from workers.agent.tasks.task_steps import Call

@@ -8,10 +8,10 @@ from swarmd.state.state_dir import StateDir
 from swarmd.system.trees import remove_tree
 from workers.agent.executors.choose import Engines
 from workers.agent.executors.health import Processes, Result
-from workers.agent.probes import Prober
-from workers.agent.probes.ownership import Listeners
-from workers.agent.runtime import NodeHost
 from workers.agent.tasks.boots import Boot
+from workers.agent.tasks.probes import Prober
+from workers.agent.tasks.probes.ownership import Listeners
+from workers.agent.wiring.runtime import NodeHost
 from workers.simulation.engine import Engine
 from workers.simulation.fakes.network_host import ABSENT, SimulatedNetworkHost
 from workers.simulation.guard import SimulatedGuard

@@ -15,6 +15,7 @@ from swarmd.clock import Clock
 from swarmd.config import NodeConfig
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
+from workers.agent.common.problems import Problems
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import RejectedError, TemporaryError
 from workers.agent.executors.path_calls import Call, PathCalls, TaskCalls
@@ -31,7 +32,6 @@ from workers.agent.executors.supervisor.plugin.child import Child
 from workers.agent.executors.supervisor.port_allocator import PortAllocator
 from workers.agent.executors.supervisor.sandbox_host import SandboxHost
 from workers.agent.executors.supervisor.task_files import TaskFiles
-from workers.agent.problems import Problems
 from workers.simulation.engine import Engine
 from workers.simulation.fakes.supervisord import UID, SimulatedClient, Supervisord
 from workers.simulation.fakes.threads import Blocked, ThreadPool

@@ -10,10 +10,10 @@ from swarmd.api.protos.discovery_pb2 import FoundNode, FoundTask
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.concurrency import Watched, background
 from tests.fakes.clock import FakeClock
+from workers.agent.common.problems import Problems
 from workers.agent.networks.ingress.blocked_peers import BlockedPeers
 from workers.agent.networks.ingress.plan import Attachment, Peer
 from workers.agent.networks.view import RoutingView
-from workers.agent.problems import Problems
 from workers.common.reconcile import reporting_to
 
 BRIDGE = Attachment("sw1", Peer("", "10.1.0.1"))

@@ -13,8 +13,8 @@ from swarmd.api.protos.discovery_pb2_grpc import (
     add_DiscoveryServicer_to_server,
 )
 from swarmd.clock import SystemClock
+from workers.agent.common.problems import Problems
 from workers.agent.networks.discovery import Discovery
-from workers.agent.problems import Problems
 from workers.common import reconcile
 
 
@@ -89,7 +89,7 @@ async def test_stops_following_manager_without_discovery_support(tmp_path):
 
 
 async def test_broken_stream_is_reported_once(channel, manager, caplog, monkeypatch):
-    caplog.set_level("INFO", "workers.agent.problems")
+    caplog.set_level("INFO", "workers.agent.common.problems")
     monkeypatch.setitem(reconcile._TOLERATED_SECONDS, "agent", 0)
     discovery = make_discovery()
     changes = aiter(discovery.records)

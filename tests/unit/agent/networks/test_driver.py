@@ -14,6 +14,7 @@ from swarmd.concurrency import Watched, background
 from swarmd.system.commands import CommandError
 from tests.fakes.clock import FakeClock
 from tests.unit.agent.networks.overlays import NODE, attachment, task
+from workers.agent.common.problems import Problems
 from workers.agent.executors.errors import NotReadyError, RejectedError, TemporaryError
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.isolation.packet_filter import PacketFilter
@@ -24,7 +25,6 @@ from workers.agent.networks.overlay.encryption import Encryption
 from workers.agent.networks.overlay.kernel import Kernel
 from workers.agent.networks.overlay.observed import HostState
 from workers.agent.networks.view import RoutingView
-from workers.agent.problems import Problems
 
 WEB = task("busybox", "10.0.1.7/24")
 

@@ -8,7 +8,7 @@ from swarmd import api
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.node_problems import ProblemKind
 from tests.fakes.clock import FakeClock
-from workers.agent.problems import Problems
+from workers.agent.common.problems import Problems
 from workers.agent.session.description import DescriptionChangedError
 from workers.agent.session.problem_publisher import ProblemPublisher
 

@@ -11,8 +11,8 @@ from swarmd.state.task_dirs import TaskDirs
 from tests.fakes.clock import FakeClock
 from tests.fakes.dispatcher import Action, Type, change
 from tests.fakes.executor import FakeExecutor
+from workers.agent.common.problems import Problems
 from workers.agent.executors.choose import Engines
-from workers.agent.problems import Problems
 from workers.agent.session.reporter import Reporter
 from workers.agent.tasks.task_db import TaskDb
 from workers.agent.tasks.task_set import TaskSet

@@ -15,15 +15,15 @@ from tests.fakes.dispatcher import Type, change
 from tests.fakes.executor import FakeExecutor, TaskBehaviour
 from tests.support import builders
 from tests.support.virtual_time import virtual_time
+from workers.agent.common.problems import Problems
 from workers.agent.executors.choose import Engines
 from workers.agent.executors.errors import RejectedError, TemporaryError
-from workers.agent.node_shutdown import stop_in_order
-from workers.agent.problems import Problems
 from workers.agent.session.reporter import Reporter
 from workers.agent.tasks.boots import Boot
 from workers.agent.tasks.config_cache import ConfigCache
 from workers.agent.tasks.task_db import TaskDb
 from workers.agent.tasks.task_set import TaskSet
+from workers.agent.wiring.node_shutdown import stop_in_order
 from workers.common.resumption import may_resume
 from workers.simulation.clock import SimulatedClock
 

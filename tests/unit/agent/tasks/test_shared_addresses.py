@@ -7,8 +7,8 @@ from swarmd.api.lifecycle.health_checks import PACKET_MARK
 from tests.support import builders
 from workers.agent.executors.supervisor.messages import HeldSocket
 from workers.agent.networks.isolation.private_tasks import OUTBOUND_MARK
-from workers.agent.probes.ownership import Listeners
 from workers.agent.tasks import shared_addresses
+from workers.agent.tasks.probes.ownership import Listeners
 from workers.agent.tasks.socket_retention import LINGER_SECONDS, SocketRetention
 
 State = api.TaskState

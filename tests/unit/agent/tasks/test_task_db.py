@@ -21,7 +21,7 @@ from swarmd.state.state_dir import StateDir
 from swarmd.state.task_file import TaskFile
 from tests.fakes.clock import FakeClock
 from tests.support import builders
-from workers.agent.problems import Problems
+from workers.agent.common.problems import Problems
 from workers.agent.tasks.task_db import TaskDb
 
 State = api.TaskState
@@ -153,7 +153,7 @@ from pathlib import Path
 from swarmd import api
 from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock
-from workers.agent.problems import Problems
+from workers.agent.common.problems import Problems
 from workers.agent.tasks.task_db import TaskDb
 
 async def main():

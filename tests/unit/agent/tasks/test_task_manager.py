@@ -10,6 +10,7 @@ from swarmd import api
 from tests.fakes.clock import FakeClock
 from tests.fakes.executor import FakeController, FakeExecutor, TaskBehaviour
 from tests.support import builders
+from workers.agent.common.problems import Problems
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import (
     ExecutorError,
@@ -18,7 +19,6 @@ from workers.agent.executors.errors import (
     RejectedError,
     TemporaryError,
 )
-from workers.agent.problems import Problems
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.task_manager import TaskManager
 from workers.common.reconcile import reporting_to

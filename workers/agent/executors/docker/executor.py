@@ -22,6 +22,8 @@ from swarmd.state.dns_clients import DnsClients
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.artifacts.managers import Managers
+from workers.agent.common.problems import Problems
+from workers.agent.common.reclaimer import Reclaimer, Shortage
 from workers.agent.executors import Dependencies
 from workers.agent.executors.docker import container, description, ownership, requirements
 from workers.agent.executors.docker.attachment import AttachmentController
@@ -39,8 +41,6 @@ from workers.agent.executors.docker.requirements import EngineFeatures
 from workers.agent.executors.docker.restart_guard import RestartGuard
 from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
 from workers.agent.executors.path_calls import PathCalls
-from workers.agent.problems import Problems
-from workers.agent.reclaimer import Reclaimer, Shortage
 from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)

@@ -11,7 +11,7 @@ from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.state import mirror
 from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import StateDir, make_directory, remove_file
-from workers.agent.problems import Problems
+from workers.agent.common.problems import Problems
 
 _OWNER: Final = re.compile(f"[0-9a-z]{{{ids.LENGTH}}}")
 

@@ -24,13 +24,13 @@ from swarmd.logs import fields, get_logger
 from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import StateDir
 from workers.agent.artifacts.managers import Managers
+from workers.agent.common.reclaimer import Reclaimer, Shortage
 from workers.agent.executors import FindUnusedImages
 from workers.agent.executors.docker import images
 from workers.agent.executors.docker.container import full_name
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import PARSE_ERRORS, ConflictError
 from workers.agent.executors.errors import GoneError, TemporaryError
-from workers.agent.reclaimer import Reclaimer, Shortage
 from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)

@@ -24,6 +24,7 @@ from swarmd.state.state_dir import (
     make_socket_directory,
 )
 from swarmd.state.task_dirs import TaskDirs
+from workers.agent.common.problems import Problems
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import ExecutorError, TemporaryError
 from workers.agent.executors.path_calls import PathCalls, TaskCalls
@@ -41,7 +42,6 @@ from workers.agent.executors.supervisor.rpc import (
 )
 from workers.agent.executors.supervisor.task_network import TaskNetwork
 from workers.agent.executors.templates import expand_spec
-from workers.agent.problems import Problems
 
 log = get_logger(__name__)
 

@@ -24,6 +24,7 @@ from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs, mark_shutdown
 from swarmd.state.task_file import read_tasks
+from workers.agent.common.stop_order import stop_dependents_first
 from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
 from workers.agent.executors.supervisor import leftovers, program
 from workers.agent.executors.supervisor.cgroup import CgroupTree, parse_mounts
@@ -34,7 +35,6 @@ from workers.agent.executors.supervisor.rpc import (
     ShuttingDownError,
     SupervisorClient,
 )
-from workers.agent.stop_order import stop_dependents_first
 
 log = get_logger(__name__)
 _POLL_SECONDS: Final = 0.05

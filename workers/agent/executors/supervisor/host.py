@@ -11,6 +11,7 @@ from swarmd.clock import Clock
 from swarmd.config import NodeConfig
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
+from workers.agent.common.problems import Problems
 from workers.agent.executors import Dependencies, dns_server
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import TaskCalls, shared
@@ -33,7 +34,6 @@ from workers.agent.executors.supervisor.plugin.child import Child
 from workers.agent.executors.supervisor.port_allocator import PortAllocator
 from workers.agent.executors.supervisor.rpc import SupervisorClient
 from workers.agent.executors.supervisor.sandbox_host import SandboxHost
-from workers.agent.problems import Problems
 
 
 class ProcessHost:

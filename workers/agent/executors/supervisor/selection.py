@@ -21,6 +21,7 @@ from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.logs import fields, get_logger
 from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir
+from workers.agent.common.problems import Problems
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.supervisor import holders, private_supervisord
 from workers.agent.executors.supervisor.holders import Copy, Holder
@@ -29,7 +30,6 @@ from workers.agent.executors.supervisor.rpc import (
     SupervisorClient,
     UnreachableError,
 )
-from workers.agent.problems import Problems
 
 log = get_logger(__name__)
 

@@ -23,6 +23,7 @@ from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.engine_bridges import container_mac
+from workers.agent.common.problems import Problems
 from workers.agent.executors import AttachedNetwork
 from workers.agent.executors.errors import NotReadyError, RejectedError, TemporaryError
 from workers.agent.executors.supervisor.isolation import is_isolated
@@ -40,7 +41,6 @@ from workers.agent.networks.overlay.recent_tasks import LINGER_SECONDS, RecentTa
 from workers.agent.networks.overlay.saved_node import SavedNode
 from workers.agent.networks.overlay.wireguard import Tunnel
 from workers.agent.networks.view import RoutingView
-from workers.agent.problems import Problems
 from workers.common.reconcile import ReconcileLoop
 
 log = get_logger(__name__)

@@ -14,7 +14,7 @@ from workers.agent.executors.health import Processes
 from workers.agent.executors.supervisor.cgroup import members_of
 from workers.agent.executors.supervisor.leftovers import find_processes
 from workers.agent.executors.supervisor.survivors import is_server_socket
-from workers.agent.probes.sockets import TcpSocket
+from workers.agent.tasks.probes.sockets import TcpSocket
 
 _TEMPORARY: Final = ("/tmp/", "/var/tmp/", "/dev/shm/")  # noqa: S108 - nothing is created there
 _UNIX_LISTEN: Final = "00010000"

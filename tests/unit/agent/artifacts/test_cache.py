@@ -20,7 +20,7 @@ from tests.support.artifact_server import artifact_server, pin
 from workers.agent.artifacts import installer
 from workers.agent.artifacts.cache import ArtifactCache, Request
 from workers.agent.artifacts.links import CurrentLinks
-from workers.agent.reclaimer import Reclaimer
+from workers.agent.common.reclaimer import Reclaimer
 
 SCRIPT = b"#!/bin/sh\n"
 

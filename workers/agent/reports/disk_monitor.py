@@ -13,7 +13,7 @@ from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from swarmd.system.disk_space import DiskSpace
 from swarmd.system.disks import write_error
-from workers.agent.problems import Problems
+from workers.agent.common.problems import Problems
 
 CHECK_SECONDS: Final = 10.0
 _LOW_CHECK_SECONDS: Final = 2.0

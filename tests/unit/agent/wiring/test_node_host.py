@@ -4,7 +4,7 @@ import os
 import subprocess
 
 from swarmd.state.state_dir import StateDir
-from workers.agent.runtime import NodeHost
+from workers.agent.wiring.runtime import NodeHost
 
 
 def test_process_has_exited_before_its_parent_reaps_it(tmp_path):

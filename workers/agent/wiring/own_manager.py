@@ -16,7 +16,7 @@ from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import dial_control
 from swarmd.rpc.errors import from_rpc_error
-from workers.agent.reclaimer import Shortage
+from workers.agent.common.reclaimer import Shortage
 from workers.agent.tasks.task_set import TaskSet
 
 log = get_logger(__name__)

@@ -13,7 +13,7 @@ from swarmd.clock import Clock
 from swarmd.concurrency import time_limit
 from swarmd.logs import fields, get_logger
 from workers.agent.agent import Agent
-from workers.agent.stop_order import stop_dependents_first
+from workers.agent.common.stop_order import stop_dependents_first
 from workers.agent.tasks.task_manager import TaskManager
 from workers.agent.tasks.task_set import TaskSet
 

@@ -7,7 +7,7 @@ import pytest
 
 from swarmd.errors import UnavailableError
 from swarmd.state.peers_file import Remote
-from workers.agent.remotes import BAD, GOOD, Remotes
+from workers.agent.common.remotes import BAD, GOOD, Remotes
 
 A, B, C = (Remote(name, f"10.0.0.{name}:4242") for name in "123")
 

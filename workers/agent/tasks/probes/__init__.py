@@ -16,8 +16,8 @@ from swarmd.concurrency import time_limit
 from swarmd.system.shortages import is_shortage
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.health import Processes, Result
-from workers.agent.probes import acceptance, ownership
-from workers.agent.probes.connections import CheckError, Connector
+from workers.agent.tasks.probes import acceptance, ownership
+from workers.agent.tasks.probes.connections import CheckError, Connector
 
 _HEADERS: Final = (("User-Agent", "swarmd-health"), ("Accept", "*/*"), ("Connection", "close"))
 _MAX_HEAD_BYTES: Final = 65536

@@ -17,9 +17,9 @@ from typing import Final
 from swarmd.api.networking.sockets import Address, UnixAddress
 from swarmd.system import trusted_paths
 from workers.agent.executors.health import Processes
-from workers.agent.probes import ownership
-from workers.agent.probes.connections import new_socket
-from workers.agent.probes.sockets import SocketTable
+from workers.agent.tasks.probes import ownership
+from workers.agent.tasks.probes.connections import new_socket
+from workers.agent.tasks.probes.sockets import SocketTable
 
 _LOOPBACK: Final = {"0.0.0.0": "127.0.0.1", "::": "127.0.0.1"}  # noqa: S104 - not bound here
 _MAX_HELD: Final = 32

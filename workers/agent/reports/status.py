@@ -12,11 +12,11 @@ from swarmd.concurrency import wait_event
 from swarmd.ipc.messages import Status
 from swarmd.ipc.parent_link import ParentLink
 from workers.agent.agent import Agent
+from workers.agent.common.problems import Problems
 from workers.agent.executors.choose import Engines
 from workers.agent.networks.ingress.mesh import RoutingMesh
 from workers.agent.networks.overlay.driver import OverlayDriver
-from workers.agent.problems import Problems
-from workers.agent.status.rows import Rows
+from workers.agent.reports.status_rows import Rows
 from workers.agent.tasks.task_set import TaskSet
 
 _INTERVAL_SECONDS: Final = 1.0

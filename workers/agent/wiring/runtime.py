@@ -33,14 +33,14 @@ from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from swarmd.system import process_exits
 from swarmd.system.disk_space import Room
-from workers.agent import own_manager
 from workers.agent.agent import Agent
 from workers.agent.artifacts.cache import ArtifactCache
 from workers.agent.artifacts.links import CurrentLinks
 from workers.agent.artifacts.managers import Managers
-from workers.agent.csi.volume_set import VolumeSet
+from workers.agent.common.problems import Problems
+from workers.agent.common.reclaimer import Reclaimer, Source
+from workers.agent.common.remotes import Remotes
 from workers.agent.data.reporter import DataReporter
-from workers.agent.disk_monitor import DiskMonitor
 from workers.agent.executors.choose import Engines
 from workers.agent.leases.guard_client import GuardClient
 from workers.agent.leases.holder import Guard
@@ -53,21 +53,21 @@ from workers.agent.networks.overlay.encryption import Encryption
 from workers.agent.networks.proxy.health import Connectivity
 from workers.agent.networks.proxy.sites import Sites
 from workers.agent.networks.routing import Routing
-from workers.agent.node_shutdown import shut_down
-from workers.agent.probes import Prober
-from workers.agent.problems import Problems
-from workers.agent.reclaimer import Reclaimer, Source
-from workers.agent.remotes import Remotes
+from workers.agent.reports.disk_monitor import DiskMonitor
+from workers.agent.reports.status import StatusReporter
 from workers.agent.session import description
 from workers.agent.session.reporter import Reporter
-from workers.agent.status.reporter import StatusReporter
 from workers.agent.task_logs.archive import LogArchive
 from workers.agent.tasks.boots import Boot
 from workers.agent.tasks.config_cache import ConfigCache
+from workers.agent.tasks.csi.volume_set import VolumeSet
 from workers.agent.tasks.outages import Outages
+from workers.agent.tasks.probes import Prober
 from workers.agent.tasks.removal import Removal
 from workers.agent.tasks.task_db import TaskDb
 from workers.agent.tasks.task_set import TaskSet
+from workers.agent.wiring import own_manager
+from workers.agent.wiring.node_shutdown import shut_down
 from workers.common.reconcile import reporting_to
 
 

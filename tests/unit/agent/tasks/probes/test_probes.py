@@ -12,7 +12,7 @@ import pytest
 from swarmd.api.lifecycle.health_checks import Request
 from workers.agent.executors.health import Processes, Result
 from workers.agent.executors.supervisor.leftovers import INSTANCE_VARIABLE, TASK_VARIABLE
-from workers.agent.probes import Prober
+from workers.agent.tasks.probes import Prober
 
 THIS = Processes(os.getpid())
 OK = b"HTTP/1.1 200 OK\r\n\r\n"

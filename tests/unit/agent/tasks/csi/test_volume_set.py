@@ -13,9 +13,9 @@ from swarmd.clock import SystemClock
 from swarmd.csi.driver import Drivers
 from tests.fakes.csi_driver import CsiDriver
 from tests.support import builders
-from workers.agent.csi.volume_set import VolumeSet
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.session.assignments import VolumeChanges
+from workers.agent.tasks.csi.volume_set import VolumeSet
 
 
 class Node:

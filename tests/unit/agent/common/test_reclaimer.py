@@ -5,7 +5,7 @@ import pytest
 from swarmd.artifacts.limits import ArtifactError
 from swarmd.clock import SystemClock
 from swarmd.system.disk_space import DiskSpace, Room
-from workers.agent.reclaimer import Reclaimer
+from workers.agent.common.reclaimer import Reclaimer
 
 
 @pytest.mark.parametrize(

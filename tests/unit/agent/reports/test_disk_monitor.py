@@ -13,8 +13,8 @@ from swarmd.state.state_dir import StateDir
 from swarmd.system.disk_space import DiskSpace, Room
 from tests.fakes.clock import FakeClock
 from tests.support.disks import fill, tmpfs_mounts
-from workers.agent.disk_monitor import CHECK_SECONDS, DiskMonitor
-from workers.agent.problems import Problems
+from workers.agent.common.problems import Problems
+from workers.agent.reports.disk_monitor import CHECK_SECONDS, DiskMonitor
 
 KIB, GIB = 1 << 10, 1 << 30
 

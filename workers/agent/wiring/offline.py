@@ -13,11 +13,11 @@ from swarmd.ipc.parent_link import ParentLink
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state.state_dir import StateDir
 from workers.agent.agent import Agent
+from workers.agent.common.problems import Problems
+from workers.agent.common.remotes import Remotes
 from workers.agent.executors.choose import Engines
-from workers.agent.problems import Problems
-from workers.agent.remotes import Remotes
-from workers.agent.runtime import NodeHost, Runtime
 from workers.agent.tasks.task_db import TaskDb
+from workers.agent.wiring.runtime import NodeHost, Runtime
 
 _REPAIR_SECONDS: Final = 3.0  # for this node's manager to issue a new certificate
 _POLL_SECONDS: Final = 0.5

@@ -15,12 +15,12 @@ from swarmd.csi import convert
 from swarmd.csi.driver import Drivers
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
-from workers.agent.csi import records
-from workers.agent.csi.node_plugin import NodePlugin
 from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.session.assignments import VolumeChanges
 from workers.agent.session.volume_reports import VolumeReports
+from workers.agent.tasks.csi import records
+from workers.agent.tasks.csi.node_plugin import NodePlugin
 from workers.common.reconcile import Failures
 
 log = get_logger(__name__)

@@ -19,8 +19,8 @@ from swarmd.api.lifecycle.health_checks import PACKET_MARK
 from swarmd.system import libc, namespaces
 from workers.agent.executors.docker.processes import network_namespace
 from workers.agent.executors.health import Processes
-from workers.agent.probes import ownership
-from workers.agent.probes.sockets import Address, SocketTable, TcpSocket, family_of
+from workers.agent.tasks.probes import ownership
+from workers.agent.tasks.probes.sockets import Address, SocketTable, TcpSocket, family_of
 
 _LOOPBACK: Final = {"0.0.0.0": ("127.0.0.1",), "::": ("127.0.0.1", "::1")}  # noqa: S104
 _ATTEMPTS_PER_LISTENER: Final = 20

@@ -1,7 +1,7 @@
 """The agent's record of its problems."""
 
 from swarmd.api.scheduling.node_problems import ProblemKind
-from workers.agent.problems import Problems
+from workers.agent.common.problems import Problems
 
 
 def test_problem_lasts_until_every_source_clears_it():

@@ -1,1 +1,0 @@
-"""The agent's data for `swarmd status`."""

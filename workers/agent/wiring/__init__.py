@@ -1,0 +1,1 @@
+"""The code that creates the agent's parts, connects them, and stops them in order."""
