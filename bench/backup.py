@@ -25,8 +25,8 @@ from bench.store import TASKS_PER_SERVICE, create, new_task
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.control_pb2_grpc import ControlStub
-from swarmd.clock import SystemClock
-from swarmd.ids import new_id
+from swarmd.common.clock import SystemClock
+from swarmd.common.ids import new_id
 from swarmd.rpc.channel import OPTIONS, fetch_server_certificate
 from swarmd.security import data_key
 from swarmd.store import SqliteBackend, Store, WriteTx

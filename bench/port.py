@@ -26,7 +26,7 @@ from swarmd.api.protos.dispatcher_pb2_grpc import (
     DispatcherStub,
     add_DispatcherServicer_to_server,
 )
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.budgets import BUDGETS
 from swarmd.rpc.channel import dial_manager

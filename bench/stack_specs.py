@@ -13,11 +13,12 @@ from random import Random
 import click
 
 from bench.figures import Figure, show
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import labels
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.protos.revisions_pb2 import RevisionNote
-from swarmd.clock import SystemClock
+from swarmd.common import ids
+from swarmd.common.clock import SystemClock
 from swarmd.store import Store, WriteTx, by
 from swarmd.store.memory import MemoryBackend
 from workers.manager.control import service_writes

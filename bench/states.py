@@ -10,7 +10,7 @@ import click
 from bench.figures import Figure, show
 from swarmd import api
 from swarmd.api.protos.states_pb2 import ListStatesRequest
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.store import MemoryBackend, Store, WriteTx
 from workers.manager.orchestrators import new_task
 from workers.manager.reports.states import StatesApi

@@ -16,8 +16,9 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 
-from swarmd import api, ids
-from swarmd.clock import SystemClock
+from swarmd import api
+from swarmd.common import ids
+from swarmd.common.clock import SystemClock
 from swarmd.security.encryption import RecordCipher
 from swarmd.store import Backend, MemoryBackend, SqliteBackend, Store, WriteTx
 

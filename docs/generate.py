@@ -20,7 +20,7 @@ from swarmd.api.settings.options import OPTIONS, Option, Scope
 from swarmd.cli.chaos import chaos
 from swarmd.cli.main import main as swarmd
 from swarmd.cli.run import run
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.config import DEFAULT_QUOTA_BYTES
 from swarmd.ctl.main import main as swarmctl
 from swarmd.store import Store

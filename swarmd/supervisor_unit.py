@@ -18,7 +18,7 @@ from typing import Final, NoReturn
 
 from swarmd.errors import ExitStatus
 from swarmd.state.stack_gates import STOP_MODULE, Gate, Phase
-from swarmd.system.notify import extend_timeout, notify
+from swarmd.system.service_managers.notify import extend_timeout, notify
 
 _POLL_SECONDS: Final = 0.05
 _IDLE_SECONDS: Final = 0.5

@@ -22,7 +22,7 @@ from swarmd.api.scheduling import pairs
 from swarmd.api.scheduling.engines import EngineKind
 from swarmd.api.settings import kinds
 from swarmd.api.task_labels import TaskLabel
-from swarmd.clock import Clock, SystemClock
+from swarmd.common.clock import Clock, SystemClock
 from swarmd.errors import SwarmError
 from swarmd.store import ReadTx, Store, WriteTx, by
 from swarmd.store.memory import MemoryBackend

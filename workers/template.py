@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from swarmd.ipc.environment import TEMPLATE_FD
-from swarmd.system import proc_stat
 from swarmd.system.libc import kill_on_parent_exit
+from swarmd.system.processes import proc_stat
 
 # Through these, the template imports most of what both the agent and the manager use. A module that
 # only one of them uses would also take memory in the other.
@@ -29,8 +29,8 @@ COMMON_MODULES: Final = (
     "swarmd.api.replicas.messages",
     "swarmd.api.replicas.overlap",
     "swarmd.api.templates.container",
-    "swarmd.artifacts.incoming",
-    "swarmd.csi.driver",
+    "swarmd.features.artifacts.incoming",
+    "swarmd.features.csi.driver",
     "swarmd.rpc.channel",
     "swarmd.rpc.task_stats",
     "workers.common.program",

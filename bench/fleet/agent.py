@@ -14,9 +14,9 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherStub
 from swarmd.api.scheduling import vitals
-from swarmd.backoff import Backoff
-from swarmd.concurrency import run_in_task
-from swarmd.logs import fields, get_logger
+from swarmd.common.backoff import Backoff
+from swarmd.common.concurrency import run_in_task
+from swarmd.common.logs import fields, get_logger
 from swarmd.rpc.channel import dial_manager
 from swarmd.security.certificates import NodeCertificates
 

@@ -9,8 +9,8 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api.protos.ca_pb2_grpc import NodeCAStub
-from swarmd.backoff import Backoff
-from swarmd.logs import fields, get_logger
+from swarmd.common.backoff import Backoff
+from swarmd.common.logs import fields, get_logger
 from swarmd.rpc.channel import dial_to_join, fetch_root
 from swarmd.security import join_tokens
 from swarmd.security.certificates import NodeCertificates, new_request

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from swarmd import api
 from swarmd.api import labels
-from swarmd.system.endpoint_variables import is_endpoint
+from swarmd.system.service_managers.endpoint_variables import is_endpoint
 
 LABEL: Final = "supervisor.program.v1"
 HEALTH_PORT: Final = "supervisor.health-port"

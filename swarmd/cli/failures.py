@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from swarmd import masking
+from swarmd.common import masking
 from swarmd.errors import CannotBootError, CorruptStateError, ExitStatus, SwarmError
 
 

@@ -17,18 +17,18 @@ from swarmd import api
 from swarmd.api.protos.import_plan_pb2 import ImportPlan, ImportPlanRequest
 from swarmd.api.task_labels import TaskLabel
 from swarmd.cli.failures import report_failures
+from swarmd.cli.migration import docker_volumes, placement
+from swarmd.cli.migration.adaptation import adapt
+from swarmd.cli.migration.live_manager import read_live_manager
+from swarmd.cli.migration.new_state import create_state_dir, require_empty
+from swarmd.cli.migration.source_cluster import SourceCluster
+from swarmd.cli.migration.stopped_manager import read_stopped_manager
 from swarmd.cli.node_selection import CONFIG_OPTION, Directory
 from swarmd.cli.options import Checked
 from swarmd.cli.unlock import prompt_for_key
 from swarmd.config import DEFAULT_STATE_DIR
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.launcher import python_command
-from swarmd.migration import docker_volumes, placement
-from swarmd.migration.adaptation import adapt
-from swarmd.migration.live_manager import read_live_manager
-from swarmd.migration.new_state import create_state_dir, require_empty
-from swarmd.migration.source_cluster import SourceCluster
-from swarmd.migration.stopped_manager import read_stopped_manager
 from swarmd.security import unlock_key
 from swarmd.state.state_dir import StateDir
 from swarmd.store.tables import KINDS

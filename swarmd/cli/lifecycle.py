@@ -23,7 +23,8 @@ from swarmd.cli.containers import clean_up_containers, remove_networks
 from swarmd.cli.node_log import read_log
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.systemd import find_unit, prepare_unit, start_unit
-from swarmd.command_line.warning import warn
+from swarmd.ctl.boot import node_sections
+from swarmd.ctl.command_line.warning import warn
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.ipc.shutdown import request_shutdown
 from swarmd.launcher import python_command
@@ -31,8 +32,7 @@ from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir, supervisord_socket
 from swarmd.state.supervisord_files import relocated_conf
 from swarmd.supervision.exits import last_error
-from swarmd.system import node_sections
-from swarmd.system.process_exits import has_exited
+from swarmd.system.processes.process_exits import has_exited
 
 _POLL_SECONDS: Final = 0.05
 _EXIT_SECONDS: Final = 10.0

@@ -12,7 +12,7 @@ from swarmd.api.conditions import NodeCondition
 from swarmd.api.protos.maintenance_pb2 import Holding
 from swarmd.api.replicas import traits
 from swarmd.cli.node_report import NodeReport
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.rpc import holdings
 from swarmd.rpc.channel import dial_control, dial_manager

@@ -10,7 +10,7 @@ from swarmd.cli import supervisord as sv
 from swarmd.ctl.json_messages import Program
 from swarmd.state.state_dir import StateDir
 from swarmd.supervision.exits import describe_exit
-from swarmd.system import oom_kills
+from swarmd.system.processes import oom_kills
 
 _ACTIVE_STATES: Final = frozenset({"RUNNING", "STARTING", "STOPPING", "BACKOFF"})
 _EXITED: Final = "EXITED"  # a process that was stopped on request is STOPPED instead

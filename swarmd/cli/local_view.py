@@ -8,12 +8,12 @@ from typing import Final
 from swarmd.cli import node_state
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.node_state import NodeState
+from swarmd.common.text import strip_colors
 from swarmd.ctl.daily.status import Answer
 from swarmd.ctl.json_messages import Fields, ListProgramsResponse, Program
 from swarmd.ctl.output import words
 from swarmd.errors import UnknownNameError
 from swarmd.state.state_dir import StateDir
-from swarmd.text import strip_colors
 
 _ENGINE_PROBLEMS: Final = ("processes", "containers")
 _TAIL_BYTES: Final = 4096

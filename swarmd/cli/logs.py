@@ -9,7 +9,7 @@ from click.core import ParameterSource
 
 from swarmd.cli import node_log
 from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION, reject_flags
-from swarmd.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.daily.logs import logs as program_logs
 from swarmd.ctl.json_client import names_argument
 from swarmd.ctl.logs.streaming import logs_options

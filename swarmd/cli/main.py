@@ -15,10 +15,10 @@ from click.core import ParameterSource
 
 from swarmd import __version__
 from swarmd.cli import node_selection
-from swarmd.command_line import hints
-from swarmd.command_line.click_extensions import AliasedGroup, LazyCommand
-from swarmd.command_line.shell_completion import completion_command
 from swarmd.ctl import daily
+from swarmd.ctl.command_line import hints
+from swarmd.ctl.command_line.click_extensions import AliasedGroup, LazyCommand
+from swarmd.ctl.command_line.shell_completion import completion_command
 from swarmd.ctl.settings import SETTINGS_READER
 
 _WITH_NODE: Final = {

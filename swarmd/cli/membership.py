@@ -34,9 +34,10 @@ from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.cli.options import environment, node_config, node_options, source_warnings
 from swarmd.cli.systemd import UNIT, find_unit
 from swarmd.cli.time_limits import shutdown_deadline, timeout_option
-from swarmd.command_line.warning import warn
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 from swarmd.config import NodeConfig
+from swarmd.ctl.boot import node_sections
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable_text
 from swarmd.errors import CorruptStateError, InvalidArgumentError, SwarmError, UnavailableError
 from swarmd.launcher import python_command
@@ -52,8 +53,7 @@ from swarmd.state.quorum_file import QuorumFile
 from swarmd.state.state_dir import StateDir
 from swarmd.supervision.environment import child_environment
 from swarmd.supervision.exits import last_error
-from swarmd.system import node_sections
-from swarmd.system.flushing import flush
+from swarmd.system.files.flushing import flush
 
 _CALL_SECONDS: Final = 25.0
 _POLL_SECONDS: Final = 0.2

@@ -9,9 +9,9 @@ from typing import Any, Final, Self
 
 from swarmd.state import mirror
 from swarmd.state.state_dir import StateDir
-from swarmd.system import proc_stat
-from swarmd.system.boot_ids import process_identity
-from swarmd.system.process_exits import has_exited
+from swarmd.system.processes import proc_stat
+from swarmd.system.processes.boot_ids import process_identity
+from swarmd.system.processes.process_exits import has_exited
 
 _KILLED: Final = "its parent was killed, and its subprocesses are stopping"
 

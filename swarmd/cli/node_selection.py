@@ -10,10 +10,10 @@ from typing import Any, Final
 import click
 from click.core import ParameterSource
 
-from swarmd import locations
 from swarmd.cli.node_report import NodeReport
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl import daily, settings
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
+from swarmd.state import locations
 from swarmd.state.state_dir import StateDir
 
 Command = Callable[..., Any]

@@ -1,6 +1,8 @@
 """Decide whether the node is ready, with only the standard library."""
 
 import contextlib
+import os
+import resource
 import socket
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -10,11 +12,11 @@ from swarmd.errors import ExitStatus
 from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir, supervisord_socket
 from swarmd.system import disks
-from swarmd.system.file_limits import exhausted_file_limit
 
 _NO_QUORUM: Final = "no quorum: more than half of the managers must be running and reachable"
 _DISK_SECONDS: Final = 5.0
 _KILLED: Final = "it was killed, or its host went down; `swarmd start` recovers it and its tasks"
+_MIN_FREE_DESCRIPTORS: Final = 8  # Starting a process needs several at once.
 _STALL_SECONDS: Final = 5.0
 
 
@@ -105,7 +107,7 @@ def _check_control_socket(report: NodeReport) -> str:
 def _check_descriptors(report: NodeReport) -> str:
     """Return an error if a process cannot open files. The parent then cannot update its report."""
     for process in ({"name": "swarmd", "pid": report.pid}, *report.facts.get("processes", ())):
-        if (pid := process["pid"]) and (limit := exhausted_file_limit(pid)) is not None:
+        if (pid := process["pid"]) and (limit := _exhausted_file_limit(pid)) is not None:
             return (
                 f"{process['name']} (PID {pid}) has reached its limit of {limit} open files:"
                 " raise the limit, for example with prlimit"
@@ -139,3 +141,13 @@ def stall_error(state_dir: StateDir) -> str:
                     " it may be suspended or out of file descriptors"
                 )
     return ""
+
+
+def _exhausted_file_limit(pid: int) -> int | None:
+    """Return the process's limit of open files if it is known to have nearly reached it."""
+    try:
+        limit, _ = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+        used = sum(int(name) < limit for name in os.listdir(f"/proc/{pid}/fd"))  # noqa: PTH208
+    except OSError:
+        return None
+    return limit if limit - used < _MIN_FREE_DESCRIPTORS else None

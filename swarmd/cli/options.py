@@ -14,25 +14,28 @@ from typing import Any, Final
 import click
 from click.core import ParameterSource
 
-from swarmd import config_checks, locations
 from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION, node_option
 from swarmd.cli.settings_file import check, read_settings, unknown_keys
+from swarmd.common.logs import fields, get_logger
+from swarmd.common.text import NotTextError, bare, decode
 from swarmd.config import (
+    CHOICES,
     DEFAULT_CONTROL_SOCKET,
     DEFAULT_ELECTION_SECONDS,
     DEFAULT_QUOTA_BYTES,
     DEFAULT_REMOTE_API,
     DEFAULT_RETAINED_LOG_BYTES,
     LIST_OPTIONS,
+    RANGES,
+    TEXT_CHECKS,
     NodeConfig,
+    check_combination,
     flag_name,
 )
-from swarmd.config_checks import CHOICES, RANGES
 from swarmd.errors import InvalidArgumentError, InvalidOptionError
-from swarmd.logs import fields, get_logger
 from swarmd.security import unlock_key
+from swarmd.state import locations
 from swarmd.state.state_dir import StateDir
-from swarmd.text import NotTextError, bare, decode
 
 log = get_logger(__name__)
 
@@ -48,7 +51,7 @@ Command = Callable[..., Any]
 
 
 class Checked(click.ParamType[Any]):
-    """The type of an option in `config_checks.TEXT_CHECKS`, or of one that is `like` it."""
+    """The type of an option in `TEXT_CHECKS`, or of one that is `like` it."""
 
     def __init__(self, name: str = "text", like: str = "") -> None:
         self.name = name
@@ -57,7 +60,7 @@ class Checked(click.ParamType[Any]):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         assert param is not None
         try:
-            return config_checks.TEXT_CHECKS[self._like or str(param.name)](str(value))
+            return TEXT_CHECKS[self._like or str(param.name)](str(value))
         except ValueError as error:
             self.fail(str(error), param, ctx)
 
@@ -322,7 +325,7 @@ def node_config(values: Mapping[str, Any]) -> NodeConfig:
     options |= {"election_tick": election, "join_token": _join_token(values)}
     options["default_addr_pool"] = tuple(dict.fromkeys(values["default_addr_pool"]))
     try:
-        config_checks.check_combination(options, flag_name)
+        check_combination(options, flag_name)
         return NodeConfig(**options)
     except InvalidOptionError as error:
         raise click.UsageError(f"{flag_name(error.name)}: {error.reason}") from error

@@ -8,21 +8,20 @@ from urllib.parse import urlsplit
 
 import click
 
-from swarmd import locations
 from swarmd.cli import supervisord as sv
 from swarmd.cli.join_settings import VARIABLES, JoinSettings, with_join_settings
 from swarmd.cli.last_options import FORCE_NEW_CLUSTER, STATE_DIR, flags, last_options
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.options import node_config, node_options, option_name, without_options
 from swarmd.cli.systemd import find_unit
-from swarmd.command_line.warning import warn
 from swarmd.config import NodeConfig, flag_name
+from swarmd.ctl.boot import node_sections
+from swarmd.ctl.command_line.warning import warn
 from swarmd.errors import CannotBootError, InvalidArgumentError
 from swarmd.node.listeners import TCP, check_tls
 from swarmd.rpc.sockets import bind_remote, bind_remote_api, split_host_port
-from swarmd.state import supervisords
+from swarmd.state import locations, supervisords
 from swarmd.state.state_dir import MAX_SOCKET_PATH_BYTES, StateDir
-from swarmd.system import node_sections
 from swarmd.system.etcd_program import find_etcd
 
 _NOT_SAVED: Final = VARIABLES | {FORCE_NEW_CLUSTER, STATE_DIR}

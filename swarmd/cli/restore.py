@@ -22,8 +22,9 @@ from swarmd.cli.failures import report_failures
 from swarmd.cli.lifecycle import count_tasks
 from swarmd.cli.membership import membership
 from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
-from swarmd.clock import SystemClock
-from swarmd.command_line.warning import warn
+from swarmd.common.clock import SystemClock
+from swarmd.common.text import first_line
+from swarmd.ctl.command_line.warning import warn
 from swarmd.errors import PermissionDeniedError
 from swarmd.node.lock import hold_lock
 from swarmd.rpc.channel import fetch_identity
@@ -35,7 +36,6 @@ from swarmd.store import recovery
 from swarmd.store.consistency import find_inconsistencies
 from swarmd.store.recovery import RestorePlan
 from swarmd.store.takeover import Host
-from swarmd.text import first_line
 
 _PROMPTS: Final = {SecretKind.PASSPHRASE: "Passphrase", SecretKind.RECOVERY_KEY: "Recovery key"}
 

@@ -10,7 +10,6 @@ from typing import Any
 
 import click
 
-from swarmd import logs
 from swarmd.cli.join_settings import with_join_settings
 from swarmd.cli.last_options import STATE_DIR, flags, last_options
 from swarmd.cli.node_report import is_locked
@@ -22,11 +21,12 @@ from swarmd.cli.options import (
     source_warnings,
     with_live_changes,
 )
+from swarmd.common import logs
 from swarmd.config import NodeConfig
 from swarmd.errors import InvalidArgumentError
 from swarmd.state.state_dir import StateDir, remove_file
-from swarmd.system.flushing import flush_user_files
-from swarmd.system.units import flush_links
+from swarmd.system.files.flushing import flush_user_files
+from swarmd.system.service_managers.units import flush_links
 
 
 @click.command()

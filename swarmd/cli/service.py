@@ -9,7 +9,6 @@ from typing import Any
 
 import click
 
-from swarmd import locations
 from swarmd.cli import lifecycle, preflight, unsupervised
 from swarmd.cli import supervisord as sv
 from swarmd.cli.join_settings import VARIABLES, JoinSettings
@@ -26,13 +25,13 @@ from swarmd.cli.options import (
 )
 from swarmd.cli.systemd import find_unit, installed_unit, prepare_unit
 from swarmd.cli.time_limits import shutdown_deadline
-from swarmd.command_line.warning import warn
 from swarmd.config import NodeConfig
+from swarmd.ctl.boot import boot_advice, personal_unit
+from swarmd.ctl.command_line.warning import warn
 from swarmd.errors import ExitStatus
 from swarmd.ipc.messages import MANAGER
-from swarmd.state import supervisords
+from swarmd.state import locations, supervisords
 from swarmd.state.state_dir import StateDir, make_private, remove_file, supervisord_socket
-from swarmd.system import boot_advice, personal_unit
 
 
 def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values: Any) -> None:

@@ -7,10 +7,10 @@ from typing import Any, Final
 
 import click
 
-from swarmd.command_line.warning import warn
+from swarmd.common.text import NotTextError, decode
 from swarmd.config import NodeConfig
+from swarmd.ctl.command_line.warning import warn
 from swarmd.errors import ExitStatus
-from swarmd.text import NotTextError, decode
 
 _MAX_BYTES: Final = 1 << 20
 _KNOWN_KEYS: Final = frozenset({*NodeConfig.__dataclass_fields__, "join_token_file"})

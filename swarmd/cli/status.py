@@ -12,7 +12,7 @@ from swarmd.cli import node_state
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION, local_socket_of, remote_hosts
 from swarmd.cli.node_state import NodeState
-from swarmd.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.daily.status import Answer, Screen, ask, needing_manager, status_options
 from swarmd.ctl.json_client import Manager, connect, reporting_errors
 from swarmd.ctl.settings import current_settings

@@ -32,14 +32,14 @@ from swarmd.cli.local_tasks import LocalTask
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.node_state import NodeState
 from swarmd.cli.systemd import UNIT, find_unit
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 from swarmd.ctl.daily.status import Answer
 from swarmd.ctl.json_messages import ServiceState
 from swarmd.errors import SwarmError, UnavailableError
+from swarmd.features.nginx_program import find_listening_master
+from swarmd.features.task_usage import Usage, UsageReader
 from swarmd.rpc.channel import dial_control
 from swarmd.state.state_dir import StateDir
-from swarmd.system.nginx_program import find_listening_master
-from swarmd.system.task_usage import Usage, UsageReader
 
 _API_SECONDS: Final = 2.0
 _MAX_BREAKERS: Final = 10

@@ -16,7 +16,7 @@ from google.protobuf.text_format import MessageToString
 
 from swarmd.cli.node_report import is_locked
 from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.errors import CannotBootError, ExitStatus, SwarmError, UnavailableError
 from swarmd.security import data_key, key_file, unlock_key
 from swarmd.security.encryption import RecordCipher

@@ -33,6 +33,7 @@ from swarmd.cli.last_options import (
 )
 from swarmd.cli.options import without_options
 from swarmd.cli.systemd import find_unit
+from swarmd.ctl.boot import node_sections
 from swarmd.errors import UnavailableError
 from swarmd.launcher import python_command
 from swarmd.rpc.sockets import is_local_address, split_host_port
@@ -47,7 +48,6 @@ from swarmd.state.state_dir import (
 )
 from swarmd.state.supervisords import UNIX, find_pid, is_own, own_sockets, sockets
 from swarmd.state.task_dirs import TaskDirs
-from swarmd.system import node_sections
 from swarmd.system.escaping import supervisor_value
 
 _BOOT_SECONDS: Final = 15.0

@@ -10,11 +10,11 @@ from swarmd.cli import supervisord as sv
 from swarmd.cli.last_options import FORCE_NEW_CLUSTER, PROGRAM, flags, last_options
 from swarmd.cli.options import environment, node_config, node_options, not_overridden
 from swarmd.cli.systemd import OBSTACLE_FIX, boot_entries, describe_obstacles
-from swarmd.command_line.warning import warn
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.supervisord import leaving, predecessor
 from swarmd.errors import UnavailableError
 from swarmd.state.state_dir import StateDir
-from swarmd.system.flushing import flush_user_files
+from swarmd.system.files.flushing import flush_user_files
 
 _HEADER = """\
 ; Runs a swarmd node. Save this file in supervisord's include directory, then run:

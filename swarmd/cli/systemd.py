@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import Final, Self
 
 from swarmd.cli.last_options import PROGRAM
+from swarmd.ctl.boot import boot_advice, node_sections, personal_unit
 from swarmd.errors import UnavailableError
 from swarmd.state.state_dir import StateDir, supervisord_socket
 from swarmd.state.supervisord_files import relocated_conf
-from swarmd.system import boot_advice, node_sections, personal_unit
-from swarmd.system.units import show_unit, systemctl
+from swarmd.system.service_managers.units import show_unit, systemctl
 
 UNIT: Final = personal_unit.UNIT
 _USER_MANAGER_SECONDS: Final = 5.0

@@ -7,7 +7,7 @@ from typing import Any, Final
 import click
 
 from swarmd.cli.options import is_explicit
-from swarmd.command_line.timeouts import Timeout
+from swarmd.ctl.command_line.timeouts import Timeout
 
 NO_TIMEOUT: Final = 14 * 86400.0  # finite, because subprocess and threading reject infinity
 

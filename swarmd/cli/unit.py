@@ -31,18 +31,19 @@ from swarmd.cli.node_report import NodeReport
 from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.cli.systemd import UNIT, UnitConfig, find_unit
 from swarmd.cli.time_limits import NO_TIMEOUT
-from swarmd.command_line.warning import format_warning, warn
+from swarmd.ctl.boot import node_sections
+from swarmd.ctl.command_line.warning import format_warning, warn
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.launcher import python_command
 from swarmd.state import supervisord_files, supervisords
 from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import StateDir
-from swarmd.system import cgroup_files, node_sections
-from swarmd.system.flushing import flush_user_files
-from swarmd.system.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
-from swarmd.system.process import MAX_OPEN_FILES
-from swarmd.system.process_exits import has_exited
-from swarmd.system.units import is_host_stopping
+from swarmd.system.files.flushing import flush_user_files
+from swarmd.system.processes import cgroup_files
+from swarmd.system.processes.process import MAX_OPEN_FILES
+from swarmd.system.processes.process_exits import has_exited
+from swarmd.system.service_managers.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
+from swarmd.system.service_managers.units import is_host_stopping
 
 _READY_SECONDS: Final = 60.0  # less than the unit's TimeoutStartSec
 _POLL_SECONDS: Final = 0.1

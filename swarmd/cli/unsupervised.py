@@ -3,12 +3,12 @@
 import os
 import xmlrpc.client
 
-from swarmd import locations
 from swarmd.cli.containers import count_containers
 from swarmd.cli.last_options import STATE_DIR
 from swarmd.cli.lifecycle import count_tasks
 from swarmd.cli.node_state import stall_error
 from swarmd.errors import SwarmError
+from swarmd.state import locations
 from swarmd.state.state_dir import StateDir
 
 

@@ -10,7 +10,7 @@ import click
 from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION, reject_flags
 from swarmd.cli.options import is_explicit, node_options
 from swarmd.cli.time_limits import timeout_option
-from swarmd.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.daily import operations
 from swarmd.ctl.json_client import names_argument
 

@@ -46,7 +46,7 @@ def name_arguments(kind: str, suffix: str = "") -> dict[str, Any]:
 
 
 async def _fetch_names(settings: Settings, kind: str) -> list[str]:
-    from swarmd.concurrency import time_limit  # noqa: PLC0415
+    from swarmd.common.concurrency import time_limit  # noqa: PLC0415
 
     with start_relay(settings, _TIMEOUT_SECONDS) as relay:
         async with time_limit(_TIMEOUT_SECONDS), connect(settings, relay) as control:

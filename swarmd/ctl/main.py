@@ -5,9 +5,9 @@ from typing import Final
 import click
 
 from swarmd import __version__
-from swarmd.command_line.click_extensions import AliasedGroup, LazyCommand
-from swarmd.command_line.shell_completion import completion_command
 from swarmd.ctl import daily
+from swarmd.ctl.command_line.click_extensions import AliasedGroup, LazyCommand
+from swarmd.ctl.command_line.shell_completion import completion_command
 from swarmd.ctl.settings import DEFAULT_SOCKET, read_settings
 
 _PACKAGE: Final = "swarmd.ctl.commands"

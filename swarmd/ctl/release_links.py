@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.errors import InvalidArgumentError
-from swarmd.system import proc_stat
+from swarmd.system.processes import proc_stat
 
 CURRENT: Final = "current"
 _RELEASES: Final = "releases"

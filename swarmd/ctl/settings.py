@@ -7,9 +7,9 @@ from typing import Any, Final, NamedTuple
 import click
 from click.core import ParameterSource
 
-from swarmd import locations
 from swarmd.ctl.remote import contexts_path
 from swarmd.errors import SwarmError
+from swarmd.state import locations
 
 TYPE_CHECKING = False  # deferred for startup time
 if TYPE_CHECKING:

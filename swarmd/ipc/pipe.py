@@ -10,7 +10,7 @@ import os
 from collections.abc import Callable
 from typing import Final
 
-from swarmd import logs
+from swarmd.common import logs
 
 log = logs.get_logger(__name__)
 _CHUNK_BYTES: Final = 65536

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final, Self
 
-from swarmd import logs
-from swarmd.clock import Clock
+from swarmd.common import logs
+from swarmd.common.clock import Clock
 from swarmd.config import (
     ENGINE_API_SOCKET,
     ENGINE_API_TLS_FILES,
@@ -31,7 +31,7 @@ from swarmd.rpc.sockets import (
     is_unavailable,
     remove_control,
 )
-from swarmd.system.forks import close_on_fork
+from swarmd.system.processes.forks import close_on_fork
 
 log = logs.get_logger(__name__)
 NONE: Final = "none"

@@ -16,15 +16,15 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Final
 
-from swarmd import logs
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.common import logs
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.state.state_dir import StateDir
-from swarmd.system.file_locks import try_lock
-from swarmd.system.forks import close_on_fork
-from swarmd.system.path_events import watch_path
-from swarmd.system.process_exits import has_exited
+from swarmd.system.files.file_locks import try_lock
+from swarmd.system.files.path_events import watch_path
+from swarmd.system.processes.forks import close_on_fork
+from swarmd.system.processes.process_exits import has_exited
 
 log = logs.get_logger(__name__)
 OWNER_SECONDS: Final = 3.0  # time to wait for a parent that may be exiting

@@ -19,9 +19,9 @@ from random import Random, SystemRandom
 from typing import Any, Final
 
 import swarmd
-from swarmd import logs
-from swarmd.clock import Clock, SystemClock
-from swarmd.concurrency import first_of
+from swarmd.common import logs
+from swarmd.common.clock import Clock, SystemClock
+from swarmd.common.concurrency import first_of
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.ipc.messages import (
@@ -64,7 +64,7 @@ from swarmd.supervision.phases import Phase
 from swarmd.supervision.supervisor import Observers, Supervisor, WorkerRefusedError, WorkerState
 from swarmd.supervision.template import Template
 from swarmd.supervision.worker_restarts import Limits
-from swarmd.system.boot_ids import process_identity
+from swarmd.system.processes.boot_ids import process_identity
 
 log = logs.get_logger(__name__)
 _STOP_TASKS_ATTEMPTS: Final = 3

@@ -27,7 +27,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from swarmd import logs
+from swarmd.common import logs
 from swarmd.errors import CannotBootError
 from swarmd.node.phases import NodePhase
 from swarmd.node.plan import OPTIONAL, NodeFacts, is_unsupervised, missing, obstacle

@@ -6,16 +6,16 @@ import os
 from collections.abc import Callable
 from typing import Final
 
-from swarmd import logs
-from swarmd.concurrency import time_limit
+from swarmd.common import logs
+from swarmd.common.concurrency import time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, ExitStatus, SwarmError
 from swarmd.node.errors import NodeBrokenError
 from swarmd.node.node import Dependencies, Node
 from swarmd.node.signals import Request, RequestQueue, listen_for_signals, watch_supervisord
-from swarmd.system.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
-from swarmd.system.process import configure_process
-from swarmd.system.units import is_host_stopping
+from swarmd.system.processes.process import configure_process
+from swarmd.system.service_managers.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
+from swarmd.system.service_managers.units import is_host_stopping
 
 log = logs.get_logger(__name__)
 READY_TIMEOUT_SECONDS: Final = 60.0  # below the TimeoutStartSec of deploy/swarmd.service

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from types import TracebackType
 from typing import Self
 
-from swarmd.concurrency import wait_any
+from swarmd.common.concurrency import wait_any
 from swarmd.errors import SwarmError
 from swarmd.ipc.messages import Down
 from swarmd.node.plan import STOP_ORDER

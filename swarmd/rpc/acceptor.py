@@ -20,11 +20,11 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import sleep_aligned, time_limit, wait_readable
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import sleep_aligned, time_limit, wait_readable
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import ResourceExhaustedError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.accounts import lookup_peer
 from swarmd.rpc.budgets import Account, Accounts, Budget
 from swarmd.rpc.calls import REQUEST_TIMEOUT_SECONDS, Calls

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import ResourceExhaustedError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.http2.connection import Limits
 from swarmd.rpc.limits import MAX_DEPLOYMENT_BYTES, MAX_MESSAGE_BYTES
 from swarmd.rpc.throttling import TokenBucket, WorkQueue

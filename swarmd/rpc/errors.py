@@ -8,6 +8,7 @@ from typing import Final
 
 from grpc import aio
 
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import (
     AlreadyExistsError,
     FailedPreconditionError,
@@ -24,7 +25,6 @@ from swarmd.errors import (
     UnavailableError,
     UnimplementedError,
 )
-from swarmd.logs import fields, get_logger
 
 log = get_logger(__name__)
 

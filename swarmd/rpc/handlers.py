@@ -10,7 +10,7 @@ from typing import Any, Final
 from google.protobuf.descriptor import MethodDescriptor, ServiceDescriptor
 from google.protobuf.message_factory import GetMessageClass
 
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.errors import (
     NotLeaderError,
     PermissionDeniedError,

@@ -51,7 +51,7 @@ async def call_with_retry(read: Callable[[Any], Any], request: Any) -> Any:
     import asyncio  # noqa: PLC0415 - retries are rare, so these imports are deferred
     from random import Random  # noqa: PLC0415
 
-    from swarmd.backoff import Backoff  # noqa: PLC0415
+    from swarmd.common.backoff import Backoff  # noqa: PLC0415
 
     backoff = Backoff(0.1, 1.0, Random())  # noqa: S311 - used only for jitter
     while True:

@@ -8,8 +8,8 @@ import socket
 import stat
 from pathlib import Path
 
-from swarmd import locations
 from swarmd.errors import PermissionDeniedError, UnavailableError
+from swarmd.state import locations
 
 
 def connect(path: str, seconds: float) -> socket.socket:

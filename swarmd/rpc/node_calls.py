@@ -15,7 +15,7 @@ from grpc import StatusCode, aio
 
 from swarmd.api.protos.node_calls_pb2 import CallFrame
 from swarmd.api.protos.node_calls_pb2_grpc import NodeCallsStub
-from swarmd.concurrency import OwnedTasks, time_limit
+from swarmd.common.concurrency import OwnedTasks, time_limit
 from swarmd.errors import (
     InvalidArgumentError,
     Status,

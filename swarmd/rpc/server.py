@@ -14,9 +14,9 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import CannotBootError, SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.acceptor import Acceptor, ListenerKind
 from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.budgets import Accounts

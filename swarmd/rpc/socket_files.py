@@ -8,9 +8,9 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
-from swarmd.system.path_events import watch_files
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
+from swarmd.system.files.path_events import watch_files
 
 RETRY_SECONDS: Final = 1.0
 """The interval between attempts to bind an unavailable address."""

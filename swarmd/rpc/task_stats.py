@@ -8,7 +8,7 @@ from typing import Final
 from grpc import aio
 
 from swarmd.api.protos.stats_pb2 import StatsRequest, StatsResponse, TaskStats
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.rpc.node_calls import decode, open_call
 

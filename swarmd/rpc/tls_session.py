@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from swarmd.logs import fields, get_logger
+from swarmd.common.logs import fields, get_logger
 from swarmd.rpc import json_calls
 from swarmd.rpc.budgets import Account
 from swarmd.rpc.calls import Call

@@ -17,13 +17,13 @@ from typing import Final
 
 from grpc import aio
 
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 from swarmd.errors import NoHttp2Error, UnavailableError
 from swarmd.rpc.channel_options import OPTIONS
 from swarmd.security.identity import MANAGER
 from swarmd.security.tls import manager_context
 from swarmd.system.escaping import grpc_target
-from swarmd.system.streams import Streams, relay
+from swarmd.system.network.streams import Streams, relay
 
 _CONNECT_TIMEOUT_SECONDS: Final = 10.0
 

@@ -19,7 +19,7 @@ from swarmd.errors import CorruptStateError, InvalidArgumentError
 from swarmd.security import key_file
 from swarmd.security.identity import ROLES, Identity
 from swarmd.state.state_dir import StateDir, replace_file
-from swarmd.system.flushing import flush
+from swarmd.system.files.flushing import flush
 
 PUBLIC_FILE: Final = 0o644
 _NO_NAME: Final = x509.Name([])

@@ -21,7 +21,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.x509.oid import NameOID
 
-from swarmd import masking
+from swarmd.common import masking
 from swarmd.errors import UnavailableError
 from swarmd.security.certificates import BadCertificateError, NodeCertificates, parse_chain
 from swarmd.security.identity import CA, MANAGER, Identity

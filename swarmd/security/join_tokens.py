@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final
 
+from swarmd.common.ids import base36
 from swarmd.errors import InvalidArgumentError
-from swarmd.ids import base36
 
 _SECRET_BYTES: Final = 16
 _SECRET_DIGITS: Final = 25

@@ -5,8 +5,8 @@ import binascii
 from dataclasses import dataclass
 from typing import Final
 
+from swarmd.common.text import bare
 from swarmd.errors import InvalidArgumentError
-from swarmd.text import bare
 
 KEY_BYTES: Final = 32
 

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import grpc
 
-from swarmd import https
+from swarmd.common import https
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import ROLES, Identity
 from swarmd.security.root_ca import control_certificate

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.state.state_dir import StateDir, make_directory
-from swarmd.system import trusted_paths
-from swarmd.system.flushing import flush
+from swarmd.system.files import trusted_paths
+from swarmd.system.files.flushing import flush
 from swarmd.system.trees import remove_tree
 
 RECORD_SUFFIX: Final = ".json"

@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
-from swarmd.logs import fields, get_logger
+from swarmd.common.logs import fields, get_logger
 
 log = get_logger(__name__)
 _M = TypeVar("_M", bound=Message)

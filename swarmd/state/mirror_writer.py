@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from swarmd.logs import fields, get_logger
+from swarmd.common.logs import fields, get_logger
 from swarmd.state.mirror import mirror_path, read_mirror
 from swarmd.state.state_dir import replace_file
 

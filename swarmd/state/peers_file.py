@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import CorruptStateError
-from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import update_file
 
 log = get_logger(__name__)

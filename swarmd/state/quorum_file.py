@@ -19,7 +19,7 @@ from typing import Any, Final, Self
 
 from swarmd.errors import CorruptStateError
 from swarmd.state.state_dir import replace_file
-from swarmd.system.flushing import flush
+from swarmd.system.files.flushing import flush
 from swarmd.system.trees import remove_tree
 
 MOVING: Final = "moving"  # the first member, while the store is being migrated into etcd

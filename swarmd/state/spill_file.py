@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final, Generic, TypeVar
 
-from swarmd.logs import fields, get_logger
+from swarmd.common.logs import fields, get_logger
 
 log = get_logger(__name__)
 V = TypeVar("V")

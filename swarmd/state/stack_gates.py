@@ -21,8 +21,8 @@ from pathlib import Path
 from typing import Final, Self
 
 from swarmd.state.state_dir import PRIVATE_DIR, PRIVATE_FILE, StateDir
-from swarmd.system.boot_ids import kernel_boot_id
-from swarmd.system.file_locks import try_lock
+from swarmd.system.files.file_locks import try_lock
+from swarmd.system.processes.boot_ids import kernel_boot_id
 
 UNIT_GATES: Final = Path("/run/swarmd-stacks")
 STOP_MODULE: Final = "workers.agent.executors.supervisor.stack_stop"

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from swarmd.system.flushing import flush
-from swarmd.system.memory_directory import MemoryDirectory, NoTmpfsError, lasting_parents
+from swarmd.system.files.flushing import flush
+from swarmd.system.files.memory_directory import MemoryDirectory, NoTmpfsError, lasting_parents
 
 PRIVATE_DIR: Final = 0o700
 _OTHERS_WRITE: Final = 0o022

@@ -13,7 +13,7 @@ from typing import Final
 
 from swarmd.errors import CannotBootError
 from swarmd.state.state_dir import MAX_SOCKET_PATH_BYTES, StateDir, supervisord_socket, update_file
-from swarmd.system.proc_sockets import open_files
+from swarmd.system.network.proc_sockets import open_files
 
 UNIX: Final = "unix://"
 _SCHEME: Final = "supervisor://"

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from swarmd.state.state_dir import PRIVATE_DIR, PRIVATE_FILE, StateDir, swap_file
-from swarmd.system.flushing import flush
+from swarmd.system.files.flushing import flush
 from swarmd.system.trees import remove_tree
 
 T = TypeVar("T")

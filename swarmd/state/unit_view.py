@@ -12,9 +12,10 @@ from typing import Any
 
 from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import StateDir
-from swarmd.system import mount_plan, path_rules, trusted_paths
-from swarmd.system.mount_plan import FROM_HOST, PathRule, RuleKind
-from swarmd.system.trusted_paths import UnsafePathError
+from swarmd.system.files import trusted_paths
+from swarmd.system.files.trusted_paths import UnsafePathError
+from swarmd.system.sandbox import mount_plan, path_rules
+from swarmd.system.sandbox.mount_plan import FROM_HOST, PathRule, RuleKind
 
 
 def log_directory(state_dir: StateDir, stack: str, *, is_nodes_user: bool) -> Path:

@@ -11,11 +11,11 @@ import contextlib
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, Generic, Protocol, TypeVar
 
-from swarmd.clock import Clock
-from swarmd.concurrency import Changes, background, time_limit, wait_event
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Changes, background, time_limit, wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
-from swarmd.system.flushing import STALL_SECONDS
+from swarmd.system.files.flushing import STALL_SECONDS
 
 log = get_logger(__name__)
 V = TypeVar("V")

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
-from swarmd.clock import Clock
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.store.tables import ALL_KINDS, Kind
 from swarmd.store.transaction import ReadTx
 

@@ -18,8 +18,8 @@ from typing import BinaryIO, NamedTuple
 
 from swarmd.api import times
 from swarmd.api.protos.backup_pb2 import BackupInfo, UploadChunk
+from swarmd.common.ids import new_id
 from swarmd.errors import CannotBootError, CorruptStateError, SwarmError, UnavailableError
-from swarmd.ids import new_id
 from swarmd.security import data_key
 from swarmd.security.backup_format import BackupHeader, read_parts
 from swarmd.security.certificates import BadCertificateError, NodeCertificates

@@ -5,13 +5,14 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
-from swarmd import api, masking
+from swarmd import api
 from swarmd.api import conditions, task_labels
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.proxy_pb2 import ProxySettings
 from swarmd.api.protos.revisions_pb2 import StackHistory
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.settings import options
+from swarmd.common import masking
 
 REDACTED: Final = "REDACTED"
 _FREE_TEXT: Final = frozenset(

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
-from swarmd.concurrency import iter_cooperatively
+from swarmd.common.concurrency import iter_cooperatively
 from swarmd.store.backend import Change, Row, Snapshot, corrupt_store_error
 from swarmd.store.events import AnyChange, Created, Deleted, Updated
 from swarmd.store.tables import ALL_KINDS, KIND_BY_NAME, Table

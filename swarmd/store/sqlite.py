@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 from urllib.parse import quote
 
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import (
     CannotBootError,
     CorruptStateError,
@@ -25,7 +26,6 @@ from swarmd.errors import (
     SwarmError,
     UnavailableError,
 )
-from swarmd.logs import fields, get_logger
 from swarmd.security.encryption import DecryptionError, RecordCipher
 from swarmd.state.sqlite_reading import CORRUPT, NO_SPACE, describe_error, read_database
 from swarmd.store.backend import (

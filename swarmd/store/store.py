@@ -15,10 +15,10 @@ from contextlib import asynccontextmanager
 from types import TracebackType
 from typing import Any, NoReturn, Self, TypeVar
 
-from swarmd.clock import Clock
-from swarmd.concurrency import Changes, OwnedTasks, first_of, wait_any
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Changes, OwnedTasks, first_of, wait_any
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import NotLeaderError, SwarmError, UnavailableError
-from swarmd.logs import fields, get_logger
 from swarmd.store.backend import Backend, Change, CompactedError, Lease, Row, Snapshot
 from swarmd.store.faults import Faults
 from swarmd.store.group_commit import CommitGroup, Failure, WriteRequest

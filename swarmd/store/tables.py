@@ -32,7 +32,7 @@ from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.protos.states_pb2 import ServiceRecord
 from swarmd.api.protos.stats_pb2 import JobSuccess
 from swarmd.api.tasks import is_serving
-from swarmd.concurrency import iter_cooperatively
+from swarmd.common.concurrency import iter_cooperatively
 
 Key = str | int | tuple[str, int]
 Keys = tuple[Key, ...]

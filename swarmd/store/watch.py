@@ -12,8 +12,8 @@ from itertools import groupby
 from types import TracebackType
 from typing import Any, Final, Generic, Self
 
-from swarmd.clock import Clock
-from swarmd.concurrency import first_of
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import first_of
 from swarmd.errors import Status, SwarmError, UnavailableError
 from swarmd.store.events import CHANGES, AnyChange, Change, Committed, Event
 from swarmd.store.tables import M

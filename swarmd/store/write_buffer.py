@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NoReturn
 
-from swarmd.clock import Clock
-from swarmd.concurrency import OwnedTasks
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import OwnedTasks
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError, UnavailableError
-from swarmd.logs import fields, get_logger
 from swarmd.security.encryption import DecryptionError, RecordCipher
 from swarmd.state.spill_file import SpillFile
 from swarmd.state.write_behind import WriteBehind

@@ -7,7 +7,7 @@ import subprocess
 from collections.abc import Callable, Mapping
 from typing import Protocol
 
-from swarmd import logs
+from swarmd.common import logs
 from swarmd.ipc import messages
 from swarmd.ipc.messages import BadMessageError, Down, Up
 from swarmd.ipc.pipe import LineReader, LineWriter
@@ -15,8 +15,8 @@ from swarmd.supervision.command import Command, import_error, worker_environment
 from swarmd.supervision.exits import wait_for_exit
 from swarmd.supervision.template import ForkedProcess, Template
 from swarmd.supervision.worker_restarts import Limits
-from swarmd.system import starvation
-from swarmd.system.forks import close_on_fork
+from swarmd.system.processes import starvation
+from swarmd.system.processes.forks import close_on_fork
 
 MessageHandler = Callable[[Up], None]
 ProcessHandle = ForkedProcess | subprocess.Popen[bytes]

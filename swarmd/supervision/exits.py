@@ -6,7 +6,7 @@ import re
 import signal
 from typing import Final
 
-from swarmd.concurrency import wait_readable
+from swarmd.common.concurrency import wait_readable
 from swarmd.system import libc
 
 

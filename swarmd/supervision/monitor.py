@@ -4,9 +4,9 @@ import asyncio
 from dataclasses import dataclass
 from typing import Final
 
-from swarmd import logs
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.common import logs
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
 from swarmd.errors import ExitStatus
 from swarmd.ipc.messages import Down, Failed, Ready, Up
 from swarmd.supervision.child import MessageHandler, Spawn

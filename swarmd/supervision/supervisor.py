@@ -6,16 +6,17 @@ from dataclasses import dataclass, field, replace
 from random import Random
 from typing import Any
 
-from swarmd import __version__, logs
-from swarmd.clock import Clock
-from swarmd.concurrency import first_of, wait_event
+from swarmd import __version__
+from swarmd.common import logs
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import first_of, wait_event
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.ipc.messages import Alive, Down, Ready, Status, Up
 from swarmd.supervision.child import Spawn
 from swarmd.supervision.monitor import ExitInfo, ProcessMonitor
 from swarmd.supervision.phases import TRANSITIONS, Event, Phase, next_phase
 from swarmd.supervision.worker_restarts import Limits, RestartTracker
-from swarmd.system.shortages import is_shortage
+from swarmd.system.processes.shortages import is_shortage
 
 log = logs.get_logger(__name__)
 

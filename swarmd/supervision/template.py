@@ -15,12 +15,12 @@ import subprocess
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from swarmd import logs
-from swarmd.concurrency import first_of, wait_readable
+from swarmd.common import logs
+from swarmd.common.concurrency import first_of, wait_readable
 from swarmd.supervision.template_process import TemplateProcess, source_mtime, start
-from swarmd.system import starvation
-from swarmd.system.forks import close_on_fork
 from swarmd.system.libc import LIBC
+from swarmd.system.processes import starvation
+from swarmd.system.processes.forks import close_on_fork
 
 log = logs.get_logger(__name__)
 _IMPORT_SECONDS: Final = 20.0

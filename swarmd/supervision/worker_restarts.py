@@ -10,7 +10,7 @@ agent.
 from dataclasses import dataclass
 from random import Random
 
-from swarmd.backoff import Backoff
+from swarmd.common.backoff import Backoff
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -19,8 +19,8 @@ from swarmd import api
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc.sockets import is_local_address, peer_pid
 from swarmd.rpc.unix_http import UnixConnection
-from swarmd.system import proc_stat
-from swarmd.system.endpoint_variables import PLUGIN_VARIABLE
+from swarmd.system.processes import proc_stat
+from swarmd.system.service_managers.endpoint_variables import PLUGIN_VARIABLE
 
 _SHELLS: Final = ("sh", "ash", "dash", "bash", "ksh", "zsh", "busybox")
 _LAUNCHERS: Final = (*_SHELLS, "sudo", "doas", "su", "runuser", "flock", "timeout", "xargs")

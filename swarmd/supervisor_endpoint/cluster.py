@@ -22,7 +22,7 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api import labels, tasks
-from swarmd.concurrency import first_of, time_limit
+from swarmd.common.concurrency import first_of, time_limit
 from swarmd.ctl.client.connection import Control, connect
 from swarmd.ctl.client.resolve import list_named, list_stack_objects, list_tasks
 from swarmd.ctl.settings import Settings

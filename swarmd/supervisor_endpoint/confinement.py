@@ -20,9 +20,10 @@ from swarmd.ctl.supervisord.unit_paths import Use
 from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import StateDir
 from swarmd.state.unit_view import UnitView
-from swarmd.system import mounts, process_rights
 from swarmd.system.libc import LIBC
-from swarmd.system.mount_plan import MountError
+from swarmd.system.processes import process_rights
+from swarmd.system.sandbox import mounts
+from swarmd.system.sandbox.mount_plan import MountError
 
 
 class Confinement:

@@ -34,7 +34,7 @@ from swarmd.supervisor_endpoint.confinement import Confinement
 from swarmd.supervisor_endpoint.groups import Group, Groups
 from swarmd.supervisor_endpoint.process import Process
 from swarmd.supervisor_endpoint.unfinished_stops import UnfinishedStops
-from swarmd.system.supervisor_loop import run_loop
+from swarmd.system.service_managers.supervisor_loop import run_loop
 
 _ADD_SECONDS: Final = 10.0
 _REREAD_SECONDS: Final = 30.0

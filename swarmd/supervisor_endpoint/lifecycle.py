@@ -25,8 +25,8 @@ from swarmd.state.stack_gates import STOP_MODULE, Gate, Phase
 from swarmd.state.stack_units import StackUnit
 from swarmd.supervisor_endpoint import starts
 from swarmd.supervisor_endpoint.daemon import Daemon
+from swarmd.system.service_managers.units import systemctl
 from swarmd.system.trees import remove_tree
-from swarmd.system.units import systemctl
 
 STOP_SIGNALS: Final = {signal.SIGTERM, signal.SIGINT, signal.SIGQUIT}
 """Every thread must block these, so that their sender is known."""

@@ -9,8 +9,8 @@ from supervisor.http import deferring_http_channel
 from supervisor.medusa.asyncore_25 import socket_map
 from supervisor.xmlrpc import Faults, RPCError
 
+from swarmd.common.text import strip_colors
 from swarmd.supervisor_endpoint.unfinished_stops import ClientStops
-from swarmd.text import strip_colors
 
 _NOT_XML: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 MAX_HEADER_BYTES: Final = 16 << 10

@@ -29,9 +29,9 @@ from swarmd.supervisor_endpoint.cluster import Cluster
 from swarmd.supervisor_endpoint.confinement import Confinement
 from swarmd.supervisor_endpoint.daemon import Daemon
 from swarmd.supervisor_endpoint.interface import Interface
-from swarmd.system.endpoint_variables import ENDPOINT_VARIABLE
-from swarmd.system.notify import notify
-from swarmd.system.process_rights import ChildError
+from swarmd.system.processes.process_rights import ChildError
+from swarmd.system.service_managers.endpoint_variables import ENDPOINT_VARIABLE
+from swarmd.system.service_managers.notify import notify
 
 
 @click.command(hidden=True)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from swarmd.state.state_dir import make_directory, remove_file, replace_file
 from swarmd.supervisor_endpoint.cluster import Cluster
-from swarmd.system.flushing import STALL_SECONDS
+from swarmd.system.files.flushing import STALL_SECONDS
 
 
 @dataclass(slots=True)

@@ -1,1 +1,1 @@
-"""Thin wrappers around the operating system. The standard library is the only dependency."""
+"""Thin wrappers around the operating system. They use no third-party library and no API object."""

@@ -8,7 +8,7 @@ import subprocess
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 from swarmd.errors import SwarmError
 
 _TIMEOUT: Final = 20.0

@@ -7,7 +7,7 @@ import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.config import NodeConfig
 from swarmd.ipc.messages import Managers, Up
 from swarmd.ipc.parent_link import ParentLink

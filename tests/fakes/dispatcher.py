@@ -11,7 +11,7 @@ from typing import Any
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherServicer
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.errors import InvalidArgumentError, SwarmError
 from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.server import make_server

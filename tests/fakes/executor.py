@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from swarmd import api
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import AlreadyStartedError, ExitError, GoneError
 

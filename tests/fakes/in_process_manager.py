@@ -12,7 +12,7 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.config import NodeConfig
 from swarmd.ipc.messages import Up
 from swarmd.ipc.parent_link import ParentLink

@@ -10,7 +10,7 @@ from random import Random
 
 import pytest
 
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.config import NodeConfig
 from swarmd.state.quorum_file import EXISTING, QuorumFile, is_shared
 from swarmd.state.state_dir import StateDir

@@ -9,7 +9,7 @@ import pytest
 from swarmd.state import task_dirs
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir, make_directory, remove_file
-from swarmd.system.flushing import flush_user_files
+from swarmd.system.files.flushing import flush_user_files
 from tests.support import power
 from workers.agent.data.directories import Directory
 

@@ -85,8 +85,8 @@ find /var/lib $HOME -name new >>summary
 """
 WITHOUT_NODE = """
 import contextlib, os, pathlib, subprocess, sys
-from swarmd import locations
 from swarmd.cli.supervisord import shipped_conf
+from swarmd.state import locations
 def test_finds_no_node():
     assert not locations.has_system_node()
     assert not os.path.exists(locations.personal().state_dir)

@@ -15,7 +15,7 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.security import data_key
 from swarmd.state.state_dir import StateDir
 from swarmd.store import SqliteBackend, Store

@@ -13,7 +13,7 @@ from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
 from swarmd.state.state_dir import StateDir
 from swarmd.system.etcd_program import find_etcd
-from swarmd.system.sandbox_support import find_obstacle
+from swarmd.system.sandbox.sandbox_support import find_obstacle
 from tests.interop.docker_hosts import DockerHost, docker_host
 from tests.support.cluster import wait
 from tests.support.etcd import skip_reason

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.security import data_key, key_file, unlock_key
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state.state_dir import StateDir

@@ -3,7 +3,7 @@
 import argparse
 import sys
 
-from swarmd.system import namespaces
+from swarmd.system.sandbox import namespaces
 from tests.sequences import plans
 from tests.sequences.host import unmet_requirement
 from tests.sequences.model import World

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from swarmd.system.flushing import flush
+from swarmd.system.files.flushing import flush
 from tests.sequences.host import Host
 from tests.sequences.model import REPLICAS
 

@@ -12,8 +12,9 @@ from typing import Any, Final, TypeVar
 
 from google.protobuf.message import Message
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import times
+from swarmd.common import ids
 
 _M = TypeVar("_M", bound=Message)
 _rng: Final = Random(0)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmd.system import cgroup_files
+from swarmd.system.processes import cgroup_files
 from tests.fakes.running_node import eventually
 from workers.agent.executors.supervisor.cgroup import V2, limit_files, parse_mounts, parse_own
 from workers.agent.executors.supervisor.messages import Limits

@@ -29,7 +29,7 @@ from docker import APIClient
 from docker.errors import APIError, DockerException
 
 from swarmd import api
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import freeze
 from tests.support import builders

@@ -2,7 +2,7 @@
 
 from contextlib import aclosing
 
-from swarmd.concurrency import first_of
+from swarmd.common.concurrency import first_of
 from workers.agent.executors import Monitored
 from workers.agent.executors.health import Health, HealthState
 

@@ -18,7 +18,7 @@ import psutil
 import pytest
 
 from swarmd import api
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
 from tests.support import builders

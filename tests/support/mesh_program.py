@@ -14,9 +14,9 @@ from random import Random
 from swarmd import api
 from swarmd.api import conditions, networks
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundTask
-from swarmd.clock import SystemClock
-from swarmd.concurrency import background
-from swarmd.logs import set_up
+from swarmd.common.clock import SystemClock
+from swarmd.common.concurrency import background
+from swarmd.common.logs import set_up
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.networks.discovery import Discovery

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.system.sandbox_support import find_obstacle
+from swarmd.system.sandbox.sandbox_support import find_obstacle
 from tests.support.cluster import RealNode, wait
 from tests.support.exec_client import run_ctl
 

@@ -22,7 +22,7 @@ from random import Random
 from typing import Any
 
 from swarmd import api
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.config import NodeConfig
 from swarmd.ipc.messages import Quorum, Up
 from swarmd.security import data_key

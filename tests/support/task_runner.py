@@ -8,8 +8,8 @@ from random import Random
 
 from swarmd import api
 from swarmd.api import conditions, times
-from swarmd.clock import SystemClock
-from swarmd.concurrency import Changes, OwnedTasks, time_limit
+from swarmd.common.clock import SystemClock
+from swarmd.common.concurrency import Changes, OwnedTasks, time_limit
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from tests.fakes.dispatcher import Type, change

@@ -14,7 +14,7 @@ FOLLOW_LINKS = {
 }
 KERNEL_PATHS = ("/proc/", "/sys/", "os.devnull")
 # Add a call only if no task controls any part of its path, or if it runs as the task's user.
-# Otherwise use swarmd.system.trusted_paths or swarmd.system.trees.
+# Otherwise use swarmd.system.files.trusted_paths or swarmd.system.trees.
 REVIEWED = {
     # Entries of directories that only the node can write to.
     "artifacts/cache.py": "open read_bytes unlink",

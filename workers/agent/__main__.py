@@ -18,7 +18,8 @@ from swarmd.api.lifecycle import reloads
 from swarmd.api.releases import artifacts
 from swarmd.api.runtime import exec_requests, replica_data
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.clock import Clock, SystemClock
+from swarmd.common.clock import Clock, SystemClock
+from swarmd.common.logs import fields, get_logger
 from swarmd.config import NodeConfig
 from swarmd.errors import CorruptStateError, SwarmError
 from swarmd.ipc.messages import (
@@ -31,7 +32,6 @@ from swarmd.ipc.messages import (
     Ready,
 )
 from swarmd.ipc.parent_link import ParentLink
-from swarmd.logs import fields, get_logger
 from swarmd.rpc import task_stats
 from swarmd.rpc.channel import check_clock
 from swarmd.security import identity

@@ -22,9 +22,10 @@ from swarmd.api import equality
 from swarmd.api.conditions import NodeCondition
 from swarmd.api.lifecycle import shutdown
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import run_in_task, wait_event
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import run_in_task, wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import (
     NoHttp2Error,
     NotFoundError,
@@ -34,7 +35,6 @@ from swarmd.errors import (
     UnauthenticatedError,
     UnavailableError,
 )
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import check_clock
 from swarmd.state import peers_file
 from swarmd.state.peers_file import Remote

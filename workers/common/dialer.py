@@ -7,9 +7,9 @@ from pathlib import Path
 
 from grpc import aio
 
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import CorruptStateError, UnauthenticatedError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import dial_control, dial_manager
 from swarmd.rpc.tunnel import Tunnels
 from swarmd.security.certificates import NodeCertificates

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 from urllib.parse import urlsplit
 
-from swarmd import https
+from swarmd.common import https
 from swarmd.errors import UnavailableError
 
 _CHUNK: Final = 1 << 16

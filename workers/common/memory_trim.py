@@ -12,9 +12,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from swarmd.clock import Clock
-from swarmd.concurrency import sleep_aligned
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import sleep_aligned
+from swarmd.common.logs import fields, get_logger
 from swarmd.system.libc import LIBC
 
 log = get_logger(__name__)

@@ -10,7 +10,7 @@ from prometheus_client.exposition import make_wsgi_app
 from prometheus_client.registry import Collector
 
 from swarmd import api
-from swarmd.system.task_usage import Sample, read_tasks
+from swarmd.features.task_usage import Sample, read_tasks
 from workers.common.wsgi import App
 
 LocalTasks = Callable[[], Iterable[tuple[api.Task, api.TaskStatus]]]

@@ -19,9 +19,10 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Final, NoReturn
 
-from swarmd import __version__, logs
-from swarmd.clock import SystemClock
-from swarmd.concurrency import sleep_aligned
+from swarmd import __version__
+from swarmd.common import logs
+from swarmd.common.clock import SystemClock
+from swarmd.common.concurrency import sleep_aligned
 from swarmd.config import NodeConfig
 from swarmd.errors import (
     CannotBootError,
@@ -51,8 +52,8 @@ from swarmd.rpc.wakeups import batch_grpc_events
 from swarmd.security import unlock_key
 from swarmd.state.state_dir import StateDir
 from swarmd.system.disks import DISK_ERRORS
-from swarmd.system.process import configure_process
-from swarmd.system.shortages import ThreadPool, is_shortage
+from swarmd.system.processes.process import configure_process
+from swarmd.system.processes.shortages import ThreadPool, is_shortage
 from workers.common.memory_trim import MemoryTrimmer
 
 Main = Callable[[ParentLink], Awaitable[None]]

@@ -8,10 +8,10 @@ from contextvars import ContextVar
 from typing import Final, NoReturn, Protocol, Self
 
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 
 log = get_logger(__name__)
 _MIN_FAILURES: Final = 3

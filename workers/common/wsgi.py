@@ -15,8 +15,8 @@ from socketserver import TCPServer, ThreadingMixIn
 from typing import Any, Final
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
 
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import CannotBootError
-from swarmd.logs import fields, get_logger
 from workers.common.budgets import Budget, ConnectionTable, Limit, OverBudgetError, Slot
 
 log = get_logger(__name__)

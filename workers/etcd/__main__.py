@@ -8,12 +8,12 @@ from pathlib import Path
 from random import Random, SystemRandom
 from typing import Final
 
-from swarmd.clock import Clock, SystemClock
-from swarmd.concurrency import wait_any
+from swarmd.common.clock import Clock, SystemClock
+from swarmd.common.concurrency import wait_any
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import CannotBootError, NeedsRepairError, SwarmError
 from swarmd.ipc.messages import Ready, Status
 from swarmd.ipc.parent_link import ParentLink
-from swarmd.logs import fields, get_logger
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state.quorum_file import MOVING, QuorumFile, change
 from swarmd.state.state_dir import StateDir

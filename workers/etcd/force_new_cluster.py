@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import Final
 
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import CannotBootError, SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.state.quorum_file import FORCED, QuorumFile, change
 from swarmd.state.state_dir import StateDir
 from swarmd.store.etcd.wal import CorruptLogError

@@ -7,7 +7,7 @@ about slow syncs, late heartbeats and slow requests.
 import re
 from typing import Final
 
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 
 _FSYNC: Final = "slow fdatasync"
 _LATE_HEARTBEAT: Final = "leader failed to send out heartbeat on time"

@@ -12,9 +12,9 @@ import socket
 from pathlib import Path
 from typing import Final
 
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import PRIVATE_FILE
 from swarmd.store.etcd import EtcdClient
 

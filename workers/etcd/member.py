@@ -14,11 +14,11 @@ from typing import Final
 import humanize
 import psutil
 
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import time_limit
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import NeedsRepairError, SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.store.etcd import EtcdClient
 from swarmd.store.quota import format_alarm

@@ -17,9 +17,9 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.etcd_handover import (
     ACCEPTED,
     bind_handover_socket,
@@ -29,7 +29,7 @@ from swarmd.rpc.etcd_handover import (
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER, Identity
 from swarmd.security.tls import disable_time_checks, get_peer_identity, remote_context
-from swarmd.system.streams import CHUNK_BYTES, Streams
+from swarmd.system.network.streams import CHUNK_BYTES, Streams
 from workers.etcd.tunnel import relay
 
 log = get_logger(__name__)

@@ -14,16 +14,16 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import time_limit
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.etcd_handover import ACCEPTED, PREFACE, enable_keepalive
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.tls import disable_time_checks, manager_context
-from swarmd.system import streams
-from swarmd.system.streams import CHUNK_BYTES, Streams
+from swarmd.system.network import streams
+from swarmd.system.network.streams import CHUNK_BYTES, Streams
 
 log = get_logger(__name__)
 _CONNECT_SECONDS: Final = 3.0

@@ -6,10 +6,10 @@ from contextlib import asynccontextmanager
 from functools import partial
 from random import Random, SystemRandom
 
-from swarmd.clock import Clock, SystemClock
+from swarmd.common.clock import Clock, SystemClock
+from swarmd.common.logs import fields, get_logger
 from swarmd.ipc.messages import MANAGER, CertificateRenewed, NodeChanged, Ready, StoreProblem
 from swarmd.ipc.parent_link import ParentLink
-from swarmd.logs import fields, get_logger
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import Identity
 from swarmd.state.state_dir import StateDir

@@ -2,10 +2,10 @@
 
 import asyncio
 
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
+from swarmd.common.logs import fields, get_logger
 from swarmd.ipc.messages import Ready, Status
 from swarmd.ipc.parent_link import ParentLink
-from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.state_dir import StateDir
 from workers.common.program import run_worker

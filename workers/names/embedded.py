@@ -1,8 +1,8 @@
 """The DNS server that runs in the agent while no task uses DNS. It never waits for the disk."""
 
 from swarmd.api.protos.discovery_pb2 import FollowResponse
-from swarmd.clock import Clock
-from swarmd.concurrency import Watched, background
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Watched, background
 from swarmd.state.dns_clients import DnsClients
 from workers.names.redirect import Redirect, remove_if_unused
 from workers.names.server import Server

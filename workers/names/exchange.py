@@ -6,7 +6,7 @@ import socket
 import struct
 from typing import Final
 
-from swarmd.concurrency import time_limit, wait_readable
+from swarmd.common.concurrency import time_limit, wait_readable
 from workers.names.messages import MAX_TCP_BYTES, read_name
 
 LENGTH: Final = struct.Struct("!H")

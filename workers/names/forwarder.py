@@ -16,9 +16,9 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from swarmd.clock import Clock
-from swarmd.concurrency import OwnedTasks, time_limit, wait_any
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import OwnedTasks, time_limit, wait_any
+from swarmd.common.logs import fields, get_logger
 from swarmd.state.dns_clients import LOOPBACK
 from workers.common.budgets import Budget, Limit, OverBudgetError
 from workers.names.answers import ZONE

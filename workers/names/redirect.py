@@ -15,7 +15,7 @@ import asyncio
 from collections.abc import Collection
 from typing import Final
 
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.state.dns_clients import LOOPBACK
 from swarmd.state.dynamic_ports import PortMappings
 from workers.common.nftables.rules import ManagedTable, delete_table

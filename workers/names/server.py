@@ -11,8 +11,8 @@ import socket
 import struct
 from typing import Final, Self
 
-from swarmd.concurrency import OwnedTasks, cancel_and_wait, time_limit, wait_any
-from swarmd.logs import fields, get_logger
+from swarmd.common.concurrency import OwnedTasks, cancel_and_wait, time_limit, wait_any
+from swarmd.common.logs import fields, get_logger
 from workers.common.budgets import ConnectionTable, Limit, OverBudgetError, Slot
 from workers.names.exchange import LENGTH
 from workers.names.messages import MAX_QUERY_BYTES

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from swarmd import api
 from swarmd.api.protos.discovery_pb2 import FollowResponse, LocalRouting
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.state import cache_files, mirror
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.dynamic_ports import DynamicPorts

@@ -19,8 +19,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from swarmd.clock import SystemClock
-from swarmd.concurrency import wait_event
+from swarmd.common.clock import SystemClock
+from swarmd.common.concurrency import wait_event
 from swarmd.launcher import python_command
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.state_dir import StateDir

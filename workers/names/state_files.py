@@ -6,7 +6,7 @@ from pathlib import Path
 
 from swarmd.api.protos.discovery_pb2 import FollowResponse
 from swarmd.state import cache_files, mirror
-from swarmd.system.path_events import watch_files
+from swarmd.system.files.path_events import watch_files
 
 
 def read_discovery(path: Path) -> FollowResponse | None:

@@ -7,11 +7,12 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Final
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.protos.data_pb2 import DataMove, MoveDataRequest, RemoveDataRequest
 from swarmd.api.settings import options
-from swarmd.concurrency import wait_any
+from swarmd.common import ids
+from swarmd.common.concurrency import wait_any
 from swarmd.errors import SwarmError
 from swarmd.store.backend import Snapshot
 from swarmd.store.takeover import take_over

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Final
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import labels, times
 from swarmd.api.protos.deployments_pb2 import (
     CancelDeploymentRequest,
@@ -14,6 +14,7 @@ from swarmd.api.protos.deployments_pb2 import (
     StartDeploymentRequest,
 )
 from swarmd.api.releases import deployments, payload_versions
+from swarmd.common import ids
 from swarmd.errors import SwarmError
 from swarmd.store import ReadTx, Store
 from workers.manager.deployments.server import DeploymentsApi

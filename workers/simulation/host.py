@@ -10,7 +10,7 @@ from swarmd import api
 from swarmd.api import defaults, tasks
 from swarmd.api.lifecycle import node_loss
 from swarmd.api.settings import kinds, options
-from swarmd.concurrency import OwnedTasks, background, wait_any
+from swarmd.common.concurrency import OwnedTasks, background, wait_any
 from swarmd.config import NodeConfig
 from swarmd.ipc.messages import StopTasks, TasksStopped, Up
 from swarmd.ipc.parent_link import ParentLink

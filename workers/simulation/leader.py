@@ -8,7 +8,7 @@ from random import Random
 from typing import Any, Final, Protocol, TypeVar
 
 from swarmd import api
-from swarmd.concurrency import OwnedTasks
+from swarmd.common.concurrency import OwnedTasks
 from swarmd.errors import SwarmError
 from swarmd.store import Store, WriteTx
 from swarmd.store.faults import Faults

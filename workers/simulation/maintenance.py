@@ -15,7 +15,7 @@ from swarmd.api.protos.maintenance_pb2 import (
 )
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.store import Store
 from workers.manager.common.placement.dirty import is_dirty

@@ -19,7 +19,7 @@ from typing import Any, Final, Self
 import grpc
 from grpc import aio
 
-from swarmd.concurrency import Changes, OwnedTasks, time_limit
+from swarmd.common.concurrency import Changes, OwnedTasks, time_limit
 from swarmd.errors import SwarmError, UnimplementedError
 from swarmd.security.identity import WORKER, Caller
 

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api.protos.settings_pb2 import Setting
-from swarmd.concurrency import background, first_of
+from swarmd.common.concurrency import background, first_of
 from swarmd.store import Row
 from workers.simulation import (
     convergence,

@@ -5,12 +5,13 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Final
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import defaults, times
 from swarmd.api.labels import CRON
 from swarmd.api.networks import NODES
 from swarmd.api.scheduling import resources
 from swarmd.api.settings import options
+from swarmd.common import ids
 from workers.manager.common.ipam.subnets import VXLAN_IDS
 from workers.simulation import node_loss, timing
 from workers.simulation.engine import PORT

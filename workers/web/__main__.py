@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.config import ENGINE_API_TLS_FILES
 from swarmd.errors import CannotBootError
 from swarmd.ipc.environment import LISTENERS, USER_LISTENERS

@@ -5,7 +5,7 @@ from collections import deque
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import UnavailableError
 from swarmd.ipc.messages import MANAGER, WORKER

@@ -16,7 +16,7 @@ from swarmd.api.protos.access_pb2 import (
     HoldAdminResponse,
 )
 from swarmd.api.protos.access_pb2_grpc import AccessStub
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 from swarmd.errors import UnavailableError
 from swarmd.rpc import accounts
 from swarmd.rpc.lists import call_with_retry

@@ -12,7 +12,7 @@ from swarmd.api import conditions, defaults, supervisor_programs, tasks, times
 from swarmd.api.runtime import images
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
-from swarmd.backoff import Backoff
+from swarmd.common.backoff import Backoff
 
 FAILURES_BEFORE_BACKOFF: Final = 2
 MAX_BACKOFF_SECONDS: Final = 300.0

@@ -11,10 +11,11 @@ from typing import Any, Final, NamedTuple
 from google.protobuf import text_format
 from google.protobuf.message import Message
 
-from swarmd import api, masking
+from swarmd import api
 from swarmd.api import defaults, times
 from swarmd.api.labels import IMAGE_TAG, STACK_IMAGE
 from swarmd.api.settings import options
+from swarmd.common import masking
 
 HIDDEN: Final = "(hidden)"
 _UNNAMED: Final = frozenset({"task", "container", "annotations", "replicated", "pull_options"})

@@ -12,7 +12,7 @@ from swarmd.api.protos.states_pb2 import ListStatesRequest, ReplicaState, Servic
 from swarmd.api.replicas import failures
 from swarmd.api.replicas.state import SEVERITY, WORKING, Replica, State
 from swarmd.api.replicas.summary import Summary
-from swarmd.system import endpoint_variables
+from swarmd.system.service_managers import endpoint_variables
 
 _AFTER_CRASH: Final = (State.FAILING, State.FAILED, State.BACKOFF, State.STARTING, State.PAUSED)
 

@@ -13,11 +13,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
 from swarmd.api.runtime.expansion import Expander, unescape
+from swarmd.common.logs import fields, get_logger
+from swarmd.common.text import NotTextError
+from swarmd.common.text import decode as decode_text
 from swarmd.errors import InvalidArgumentError
-from swarmd.logs import fields, get_logger
-from swarmd.system import trusted_paths
-from swarmd.text import NotTextError
-from swarmd.text import decode as decode_text
+from swarmd.system.files import trusted_paths
 
 log = get_logger(__name__)
 

@@ -9,7 +9,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import networks, nodes, times
 from swarmd.api.networking import routing_mesh
-from swarmd.clock import Clock, SystemClock
+from swarmd.common.clock import Clock, SystemClock
 from swarmd.errors import UnavailableError
 
 _WAIT_SECONDS: Final = 30.0

@@ -15,7 +15,7 @@ from datetime import UTC, tzinfo
 from enum import Enum, StrEnum
 from typing import Any, Final
 
-from swarmd import api, masking
+from swarmd import api
 from swarmd.api import labels
 from swarmd.api.networking import listening, sockets
 from swarmd.api.releases.artifact_sources import Source, is_inner_directory
@@ -31,6 +31,7 @@ from swarmd.api.settings.option_types import (
     Overlap,
     Trait,
 )
+from swarmd.common import masking
 from swarmd.errors import InvalidArgumentError
 
 PREFIX: Final = "swarmd."

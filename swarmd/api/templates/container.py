@@ -11,11 +11,12 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Final
 
-from swarmd import api, masking
+from swarmd import api
 from swarmd.api.templates.budget import Budget
 from swarmd.api.templates.errors import TemplateError
 from swarmd.api.templates.run import expand
 from swarmd.api.templates.values import Struct, raw
+from swarmd.common import masking
 
 _Renderer = Callable[[str], str]
 _CAUSE: Final = re.compile(

@@ -15,7 +15,7 @@ from swarmd.cli.doctor.findings import Finding, error, ok, skipped, warning
 from swarmd.config import NodeConfig
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
-from swarmd.system.disk_space import RESERVED, DiskSpace, Room
+from swarmd.system.files.disk_space import RESERVED, DiskSpace, Room
 
 _MEASURE_SECONDS: Final = 10.0
 _RUNTIME_RESERVED: Final = Room(1 << 20, RESERVED.inodes)

@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from swarmd import locations
 from swarmd.cli.doctor.findings import Finding, error, ok, warning
 from swarmd.config import NodeConfig
+from swarmd.ctl.boot import personal_unit
 from swarmd.ctl.supervisord import leaving
+from swarmd.state import locations
 from swarmd.state.stack_units import StackUnit, drop_in_path, needrestart_path
 from swarmd.state.state_dir import StateDir
-from swarmd.system import personal_unit
 
 _INSTALLATION: Final = Path("/opt/swarmd")
 _UNITS: Final = ("swarmd.service", "swarmd-resume.service")

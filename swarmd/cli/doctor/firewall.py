@@ -14,7 +14,7 @@ from typing import Final, Self
 from swarmd.cli.doctor import rules as own_rules
 from swarmd.cli.doctor.scratch import NetworkPath, accepts
 from swarmd.errors import SwarmError
-from swarmd.system import sample_node
+from swarmd.features import sample_node
 from swarmd.system.commands import run
 
 _TASK_PATH: Final = NetworkPath("sw0", "10.0.0.1", "10.0.0.2")

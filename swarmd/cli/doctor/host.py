@@ -19,14 +19,15 @@ from swarmd.cli.node_state import stall_error
 from swarmd.cli.preflight import uses_saved_options
 from swarmd.cli.systemd import OBSTACLE_FIX, UNIT, boot_entries, describe_obstacles, find_unit
 from swarmd.config import NodeConfig
+from swarmd.ctl.boot import boot_advice, node_sections
 from swarmd.ctl.supervisord import predecessor
 from swarmd.errors import UnavailableError
 from swarmd.security.certificates import parse_chain, root_validity_error, validity_error
 from swarmd.state.state_dir import StateDir
-from swarmd.system import boot_advice, node_sections, sandbox_support
 from swarmd.system.distribution import install_hint, ntp_hint
 from swarmd.system.etcd_program import NoUsableEtcdError, find_etcd
 from swarmd.system.libc import LIBC
+from swarmd.system.sandbox import sandbox_support
 
 _NETWORK_PROGRAMS: Final = ("ip", "bridge", "nft", "unshare")
 _CONTROLLERS: Final = frozenset({"cpu", "memory", "pids"})

@@ -8,9 +8,9 @@ from swarmd.api.protos.proxy_pb2 import SiteTable
 from swarmd.cli.doctor.findings import Finding, ok, skipped, warning
 from swarmd.cli.node_report import NodeReport
 from swarmd.config import NodeConfig
+from swarmd.features import nginx_program
 from swarmd.state import cache_files, mirror
 from swarmd.state.state_dir import StateDir
-from swarmd.system import nginx_program
 
 
 def is_selected(config: NodeConfig) -> bool:

@@ -11,8 +11,8 @@ from typing import Any, Final
 from swarmd.cli.doctor import scratch
 from swarmd.cli.doctor.findings import Finding, error, ok, skipped
 from swarmd.config import NodeConfig
+from swarmd.features import sample_node as sample
 from swarmd.launcher import python_command
-from swarmd.system import sample_node as sample
 from swarmd.system.commands import CommandError, run
 
 _PATH: Final = scratch.NetworkPath("eth0", "192.0.2.1", "192.0.2.2")

@@ -13,8 +13,8 @@ from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Final, Self
 
+from swarmd.features import sample_node as sample
 from swarmd.system import libc
-from swarmd.system import sample_node as sample
 from swarmd.system.commands import run
 
 _CLONE_NEWNET: Final = 0x40000000

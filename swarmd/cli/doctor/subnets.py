@@ -13,7 +13,7 @@ from swarmd.cli.doctor.findings import Finding, ok, skipped, warning
 from swarmd.config import NodeConfig
 from swarmd.state import mirror
 from swarmd.state.state_dir import StateDir
-from swarmd.system import host_network
+from swarmd.system.network import host_network
 
 
 def check_subnets(config: NodeConfig) -> Iterator[Finding]:

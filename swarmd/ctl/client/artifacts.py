@@ -12,22 +12,23 @@ from typing import Final, Self
 
 import click
 
-from swarmd import api, masking
+from swarmd import api
 from swarmd.api.releases import artifacts
 from swarmd.api.releases.artifact_sources import UPLOAD, Source, parse_directory
 from swarmd.api.settings import option_support, options
-from swarmd.artifacts import limits
-from swarmd.command_line.warning import warn
+from swarmd.common import masking
 from swarmd.ctl.client.connection import CALL_TIMEOUT_SECONDS, Control
 from swarmd.ctl.client.image_digests import SpecChange
 from swarmd.ctl.client.references import add_references
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable
 from swarmd.errors import SwarmError, UnavailableError, UnimplementedError
+from swarmd.features.artifacts import limits
 
 TYPE_CHECKING = False  # most commands need neither tarfile nor these messages
 if TYPE_CHECKING:
     from swarmd.api.protos.artifacts_pb2 import FindUploadResponse, UploadRequest
-    from swarmd.artifacts.pack import LocalArtifact
+    from swarmd.features.artifacts.pack import LocalArtifact
 
 _OPTION: Final = options.OPTIONS["artifact"]
 _QUIET_SECONDS: Final = 1.0
@@ -151,7 +152,7 @@ def _check_digest(source: Source, digest: str) -> None:
 
 
 async def _pin_local(control: Control, source: Source, *, upload: bool) -> Source:
-    from swarmd.artifacts.pack import LocalArtifact  # noqa: PLC0415 - deferred for startup time
+    from swarmd.features.artifacts.pack import LocalArtifact  # noqa: PLC0415 - deferred for startup time
 
     path, directory = _split_directory(source.location)
     name = Source(str(path)).name

@@ -9,10 +9,10 @@ from typing import Any, Final
 import click
 from grpc import aio
 
-from swarmd import ids
 from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.releases import deployments
+from swarmd.common import ids
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.reconnection import RECONNECT_SECONDS
 from swarmd.ctl.connection_errors import ReconnectError

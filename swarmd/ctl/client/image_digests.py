@@ -10,11 +10,12 @@ import threading
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from swarmd import api, registry_login
+from swarmd import api
 from swarmd.api.runtime import images
-from swarmd.command_line.warning import warn
-from swarmd.concurrency import OwnedTasks, run_in_daemon_thread
+from swarmd.common.concurrency import OwnedTasks, run_in_daemon_thread
+from swarmd.ctl.command_line.warning import warn
 from swarmd.errors import SwarmError
+from swarmd.features import registry_login
 
 if TYPE_CHECKING:
     from swarmd.ctl.client.registry import ResolvedImage

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 import click
 
-from swarmd import api, registry_login
+from swarmd import api
 from swarmd.api.releases.payload_versions import is_version_name
 from swarmd.api.runtime import images, secret_env
 from swarmd.api.settings import options
@@ -14,6 +14,7 @@ from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import resolve
 from swarmd.ctl.values import flatten, is_long_syntax, parse_long_syntax
 from swarmd.errors import SwarmError
+from swarmd.features import registry_login
 
 _WORLD_READABLE: Final = 0o444
 _FILE_FIELDS: Final = ("source", "src", "target", "uid", "gid", "mode")

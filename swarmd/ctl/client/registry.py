@@ -18,7 +18,7 @@ from requests.utils import parse_dict_header
 from urllib3.exceptions import InsecureRequestWarning
 
 from swarmd.api.runtime.images import HUB, ImageName
-from swarmd.https_adapter import HttpsAdapter
+from swarmd.common.https_adapter import HttpsAdapter
 
 Platform = tuple[str, str]
 """Operating system and architecture."""

@@ -13,7 +13,7 @@ from contextlib import AsyncExitStack, contextmanager, suppress
 from typing import Final
 
 from swarmd.api.protos.exec_pb2 import ExecRequest, TerminalSize
-from swarmd.concurrency import Changes, OwnedTasks
+from swarmd.common.concurrency import Changes, OwnedTasks
 from swarmd.errors import SwarmError
 from swarmd.rpc.exec_calls import RemoteCommand
 

@@ -7,10 +7,10 @@ import click
 
 from swarmd.api.display.words import counted
 from swarmd.api.protos.alerts_pb2 import ListAlertsRequest, TestAlertRequest
-from swarmd.command_line.click_extensions import AliasedGroup
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.older_releases import call_or_explain
+from swarmd.ctl.command_line.click_extensions import AliasedGroup
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable_text

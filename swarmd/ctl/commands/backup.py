@@ -15,10 +15,11 @@ from swarmd.api.display.words import counted
 from swarmd.api.protos.artifacts_pb2 import ReadUploadRequest, UploadStatus
 from swarmd.api.protos.backup_pb2 import BackupInfo, BackupPart, TakeBackupRequest, UploadChunk
 from swarmd.api.releases import upload_copies
-from swarmd.command_line.click_extensions import SwarmCommand
-from swarmd.command_line.warning import warn
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
+from swarmd.common.text import first_line
 from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable
 from swarmd.errors import UnavailableError, UnimplementedError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
@@ -32,8 +33,7 @@ from swarmd.security.backup_format import (
     encode_passphrase,
 )
 from swarmd.state.state_dir import fsync_path
-from swarmd.system.flushing import flush_user_files
-from swarmd.text import first_line
+from swarmd.system.files.flushing import flush_user_files
 
 _STDOUT: Final = Path("-")
 _IDLE_TIMEOUT_SECONDS: Final = 30.0

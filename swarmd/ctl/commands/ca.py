@@ -8,9 +8,9 @@ import click
 
 from swarmd import api
 from swarmd.api.enums import enum_name
-from swarmd.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
+from swarmd.ctl.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.commands.cluster import parse_external_ca, read_pem
 from swarmd.rpc.updates import update_object
 from swarmd.security.certificates import encode_issuer, parse_chain

@@ -12,10 +12,10 @@ from swarmd.api.enums import enum_name
 from swarmd.api.protos.settings_pb2 import GetSettingsRequest, UpdateSettingsRequest
 from swarmd.api.settings import cluster_settings, kinds
 from swarmd.api.settings.cluster_settings import DEFINITIONS
-from swarmd.command_line.click_extensions import AliasedGroup
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
+from swarmd.ctl.command_line.click_extensions import AliasedGroup
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.formats import (
     inspect_format_option,
     list_format_option,

@@ -9,11 +9,10 @@ from typing import Final
 
 import click
 
-from swarmd import locations
-from swarmd.command_line.click_extensions import AliasedGroup
-from swarmd.command_line.warning import warn
 from swarmd.config import ENGINE_API_SOCKET
 from swarmd.ctl.client.connection import with_settings
+from swarmd.ctl.command_line.click_extensions import AliasedGroup
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.remote import contexts
 from swarmd.ctl.remote.dial_stdio import ENGINE
@@ -22,6 +21,7 @@ from swarmd.ctl.remote.relay import Relay
 from swarmd.ctl.settings import Settings, find_selector, read_settings
 from swarmd.errors import InvalidArgumentError
 from swarmd.rpc.local_socket import choose_socket
+from swarmd.state import locations
 
 _COLUMNS: Final = {"Name": "NAME", "Current": "CURRENT", "Hosts": "HOSTS"}
 

@@ -5,10 +5,10 @@ import os
 import click
 
 from swarmd.api.protos.exec_pb2 import ExecRequest
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.exec_targets import find_task, invoking_user
 from swarmd.ctl.client.resolve import display_name
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.errors import SwarmError
 
 
@@ -31,7 +31,7 @@ async def cp(control: Control, source: str, destination: str, *, user: str) -> N
     """
     from swarmd.ctl.client.copying import Transfer  # noqa: PLC0415 - deferred for startup time
     from swarmd.rpc.exec_calls import start_command  # noqa: PLC0415
-    from swarmd.system.archives import ArchiveError  # noqa: PLC0415
+    from swarmd.system.files.archives import ArchiveError  # noqa: PLC0415
 
     from_task, source = split_argument(source)
     to_task, destination = split_argument(destination)

@@ -15,11 +15,11 @@ from swarmd.api.protos.data_pb2 import (
     RemoveDataRequest,
 )
 from swarmd.api.runtime import replica_data
-from swarmd.clock import SystemClock
-from swarmd.command_line.click_extensions import AliasedGroup
+from swarmd.common.clock import SystemClock
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.older_releases import call_or_explain
 from swarmd.ctl.client.resolve import list_named, resolve
+from swarmd.ctl.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import format_short_age, format_size
 from swarmd.ctl.rollout import data_moves

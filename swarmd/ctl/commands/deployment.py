@@ -6,9 +6,9 @@ import click
 
 from swarmd.api.protos.deployments_pb2 import CancelDeploymentRequest
 from swarmd.api.releases import deployments
-from swarmd.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.deployments import list_deployments, resolve_deployment
+from swarmd.ctl.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import format_age, quiet_option, show_details, to_json
 from swarmd.ctl.rollout import reporting as output

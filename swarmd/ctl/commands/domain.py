@@ -9,11 +9,11 @@ import click
 from swarmd.api.display.domains import awaits_retry, display_issuer
 from swarmd.api.networking import domain_names
 from swarmd.api.protos.proxy_pb2 import DomainStatus, RenewDomainRequest
-from swarmd.command_line.click_extensions import AliasedGroup
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.domains import list_domains, wait_for_domains
 from swarmd.ctl.client.older_releases import call_or_explain
+from swarmd.ctl.command_line.click_extensions import AliasedGroup
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import echo_wrapped, format_duration, warn_wrapped
 from swarmd.ctl.output.table import printable_text

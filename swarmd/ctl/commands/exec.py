@@ -7,11 +7,11 @@ import click
 
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.runtime import exec_requests
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl import json_client
 from swarmd.ctl.client import programs
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.exec_targets import find_task, invoking_user, one_off_task
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.completion import complete_names
 
 

@@ -22,11 +22,11 @@ from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.protos.stats_pb2 import StatsRequest
 from swarmd.api.replicas import failures
 from swarmd.api.tasks import display_state
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client import programs
 from swarmd.ctl.client.breakers import list_breakers
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.json_client import complete_names
 from swarmd.ctl.output.render import show_details, show_table, to_dict
 from swarmd.ctl.output.table import printable

@@ -12,10 +12,10 @@ from swarmd.api import networks
 from swarmd.api.networking import addresses, network_addresses
 from swarmd.api.settings import service_warnings
 from swarmd.api.settings.node_reports import wait_for_reports
-from swarmd.command_line.click_extensions import AliasedGroup, LazyCommand
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
+from swarmd.ctl.command_line.click_extensions import AliasedGroup, LazyCommand
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.output.filtering import COMMON_FILTERS, apply_filters, filter_option
 from swarmd.ctl.output.formats import (

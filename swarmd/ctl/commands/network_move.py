@@ -6,9 +6,9 @@ import click
 
 from swarmd.api import labels, networks
 from swarmd.api.protos.maintenance_pb2 import TransferRequest
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, list_labelled, resolve
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.completion import complete_names
 from swarmd.ctl.rollout import moves, transfers
 from swarmd.errors import NotFoundError

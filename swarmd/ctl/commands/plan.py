@@ -8,11 +8,11 @@ from typing import Any, Final
 import click
 
 from swarmd.api.protos.maintenance_pb2 import Holding, PlanRequest, PlanResponse
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client import maintenance
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.holdings import read_optional
 from swarmd.ctl.client.resolve import NameCache, list_all, resolve
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.completion import complete_names
 from swarmd.ctl.output import task_changes
 from swarmd.ctl.output.filtering import has_label

@@ -10,15 +10,15 @@ import click
 from swarmd.api.networking import domain_names, proxy_settings
 from swarmd.api.protos.proxy_pb2 import GetProxyRequest, GetProxyResponse, ProxySettings
 from swarmd.api.settings.node_reports import wait_for_reports
-from swarmd.command_line.click_extensions import AliasedGroup
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.domains import UNSUPPORTED, list_domains
 from swarmd.ctl.client.older_releases import call_or_explain
 from swarmd.ctl.client.resolve import list_all
+from swarmd.ctl.command_line.click_extensions import AliasedGroup
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable_text
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
-from swarmd.system import nginx_directives
+from swarmd.features import nginx_directives
 
 _WAIT_SECONDS: Final = 60.0
 _POLL_SECONDS: Final = 0.1

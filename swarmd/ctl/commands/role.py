@@ -18,11 +18,11 @@ from swarmd.api.protos.access_pb2 import (
 )
 from swarmd.api.settings import kinds
 from swarmd.api.sizes import read_size
-from swarmd.command_line.click_extensions import AliasedGroup, SwarmCommand
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.older_releases import call_or_explain
 from swarmd.ctl.client.resolve import list_all
+from swarmd.ctl.command_line.click_extensions import AliasedGroup, SwarmCommand
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.formats import list_format_option, render_template, show_list
 from swarmd.ctl.output.render import echo_untrusted, quiet_option, show_details, to_json
 from swarmd.ctl.output.table import printable_text

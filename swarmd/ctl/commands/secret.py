@@ -8,10 +8,10 @@ import click
 
 from swarmd import api
 from swarmd.api.releases.payloads import SIZE_LIMITS, size_error
-from swarmd.command_line.click_extensions import AliasedGroup, LazyCommand
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
+from swarmd.ctl.command_line.click_extensions import AliasedGroup, LazyCommand
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.output.filtering import COMMON_FILTERS, apply_filters, filter_option
 from swarmd.ctl.output.formats import (

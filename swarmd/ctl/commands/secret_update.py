@@ -7,9 +7,9 @@ import click
 
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.releases.payload_versions import base_name
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.commands.secret import read_data
 from swarmd.ctl.completion import complete_names
 from swarmd.ctl.rollout.following import run_deployment

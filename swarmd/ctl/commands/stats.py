@@ -9,10 +9,10 @@ from swarmd import api
 from swarmd.api import tasks as task_helpers
 from swarmd.api.nodes import is_down, is_foreign
 from swarmd.api.protos.stats_pb2 import StatsRequest, TaskStats
-from swarmd.command_line.click_extensions import SwarmCommand
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks, resolve
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import format_duration, format_size, is_terminal
 from swarmd.ctl.output.table import printable_text

@@ -9,9 +9,9 @@ import click
 from swarmd import api
 from swarmd.api import tasks as api_tasks
 from swarmd.api.enums import enum_name
-from swarmd.command_line.click_extensions import AliasedGroup, SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve
+from swarmd.ctl.command_line.click_extensions import AliasedGroup, SwarmCommand
 from swarmd.ctl.completion import complete_names, name_arguments
 from swarmd.ctl.logs.streaming import logs_options, show_logs
 from swarmd.ctl.output.filtering import apply_filters, filter_option

@@ -13,8 +13,8 @@ from urllib.parse import urlsplit
 
 import click
 
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import with_settings
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.commands.context import engine_api_socket
 from swarmd.ctl.output.table import printable_text
 from swarmd.ctl.remote import dashboard

@@ -7,11 +7,11 @@ import click
 
 from swarmd import api
 from swarmd.api import volumes
-from swarmd.command_line.click_extensions import AliasedGroup
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, list_all, resolve
 from swarmd.ctl.client.secret_versions import resolve_version
+from swarmd.ctl.command_line.click_extensions import AliasedGroup
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.commands.volume_spec import (
     DEFAULT_COLUMNS,
     TITLES,

@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.api import volumes
 from swarmd.ctl.output.render import format_age, format_size
 from swarmd.ctl.values import parse_bytes, parse_options, parse_pairs
-from swarmd.docker_json.enums import (
+from swarmd.features.docker_json.enums import (
     PUBLISH_STATES,
     VOLUME_AVAILABILITIES,
     VOLUME_SCOPES,

@@ -4,7 +4,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from swarmd import masking
+from swarmd.common import masking
 from swarmd.errors import InvalidArgumentError
 
 KeyPath = tuple[str | int, ...]

@@ -19,6 +19,7 @@ from swarmd.api.replicas import overlap
 from swarmd.api.runtime import images, secret_env, security_options
 from swarmd.api.scheduling import constraints, resources
 from swarmd.api.settings import options
+from swarmd.common.text import NAME, NAME_RULE
 from swarmd.ctl.compose import artifacts, service_options
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.mounts import absolute_path, build_mounts
@@ -31,7 +32,6 @@ from swarmd.ctl.compose.objects import (
     stack_labels,
 )
 from swarmd.ctl.compose.project import LoadContext, Project
-from swarmd.text import NAME, NAME_RULE
 
 _NANO: Final = 10**9
 _WORLD_READABLE: Final = 0o444

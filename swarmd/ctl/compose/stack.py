@@ -11,6 +11,7 @@ from swarmd.api.networking import routing_mesh
 from swarmd.api.runtime import images, secret_env
 from swarmd.api.scheduling.placement_keys import find_mistakes
 from swarmd.api.settings import options, service_warnings
+from swarmd.common.text import NAME, NAME_RULE
 from swarmd.ctl.compose import ignored
 from swarmd.ctl.compose.dependencies import resolve_dependencies
 from swarmd.ctl.compose.dotenv import add_dotenv_hint
@@ -26,7 +27,6 @@ from swarmd.ctl.compose.objects import (
 from swarmd.ctl.compose.project import LoadContext, Project
 from swarmd.ctl.compose.services import has_build, service_spec, working_dir
 from swarmd.errors import InvalidArgumentError
-from swarmd.text import NAME, NAME_RULE
 
 _KINDS: Final = ("network", "secret", "config")
 

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from swarmd import text
+from swarmd.common import text
 from swarmd.ctl.compose.errors import ComposeError
 
 MAX_FILE_BYTES: Final = 4 << 20

@@ -17,8 +17,8 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from swarmd import masking
 from swarmd.api.runtime.expansion import MAX_DEPTH, uses_operand
+from swarmd.common import masking
 from swarmd.ctl.compose.errors import ComposeError, KeyPath
 
 _NAME: Final = "[_a-zA-Z][_a-zA-Z0-9]*"

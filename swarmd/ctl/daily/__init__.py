@@ -6,7 +6,7 @@ request and print the answer, and import nothing but Click and the standard libr
 
 from typing import Final
 
-from swarmd.command_line.click_extensions import LazyCommand
+from swarmd.ctl.command_line.click_extensions import LazyCommand
 
 SECTION: Final = "Daily commands"
 

@@ -13,9 +13,9 @@ from swarmd.api.protos.revisions_pb2 import (
     ListStackRevisionsRequest,
     ListStackRevisionsResponse,
 )
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_labelled
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.commands.stack import files
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.compose import other_formats, variables

@@ -5,8 +5,8 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.json_client import names_argument
 from swarmd.ctl.logs.streaming import logs_options, show_logs
 from swarmd.ctl.output.render import is_terminal

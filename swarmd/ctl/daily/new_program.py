@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, NotRequired, TypedDict
 
+from swarmd.common.text import NAME, NAME_RULE, is_unicode
 from swarmd.ctl import release_links
 from swarmd.ctl.daily import shell_path
 from swarmd.ctl.json_client import Manager
@@ -17,7 +18,6 @@ from swarmd.ctl.output.render import echo_lines, echo_wrapped, warn_wrapped, wra
 from swarmd.ctl.release_links import leads_to
 from swarmd.errors import AlreadyExistsError, InvalidArgumentError, UnimplementedError
 from swarmd.rpc.local_socket import invoking_user
-from swarmd.text import NAME, NAME_RULE, is_unicode
 
 UNBUFFERED: Final = {"PYTHONUNBUFFERED": "1"}
 _MONITOR: Final = "2s"  # how long a start or restart waits to see that the program keeps running

@@ -8,10 +8,9 @@ from typing import Final, NoReturn
 import click
 from click.core import ParameterSource
 
-from swarmd import locations
-from swarmd.command_line.click_extensions import SwarmCommand
-from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
-from swarmd.command_line.warning import warn
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.timeouts import OPTIONAL_TIMEOUT
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.daily.following import Operation
 from swarmd.ctl.json_client import Manager, connect, names_argument, reporting_errors
 from swarmd.ctl.json_messages import (
@@ -23,6 +22,7 @@ from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.ctl.settings import Settings, current_settings
 from swarmd.errors import ExitStatus, UnknownNameError
+from swarmd.state import locations
 
 PROGRAM_LINE: Final = "swarmd.program_line"
 """The `Context.meta` key of the arguments after `--`."""
@@ -193,7 +193,7 @@ def _start_node(arguments: Sequence[str]) -> None:
 
 def _warn_about_boot(settings: Settings) -> None:
     if os.geteuid() and settings.socket == locations.personal().socket:
-        from swarmd.system import boot_advice  # noqa: PLC0415 - not needed with a system node
+        from swarmd.ctl.boot import boot_advice  # noqa: PLC0415 - not needed with a system node
 
         if warning := boot_advice.personal_warning():
             warn(warning)

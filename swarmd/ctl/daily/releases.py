@@ -5,10 +5,10 @@ import click
 from swarmd import api
 from swarmd.api.program_names import Match, name_of
 from swarmd.api.releases import revisions
-from swarmd.command_line.click_extensions import SwarmCommand
-from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.programs import read_names
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.timeouts import OPTIONAL_TIMEOUT
 from swarmd.ctl.commands.service.releases import roll_back_service
 from swarmd.ctl.commands.service.waiting import wait_for
 from swarmd.ctl.commands.stack.releases import roll_back_stack

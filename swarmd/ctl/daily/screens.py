@@ -146,7 +146,7 @@ def _facts(program: Program) -> Iterator[tuple[str, str]]:
     cpu, memory = _usage(details)
     yield "Usage", memory and f"{cpu} CPU, {memory}"
     if details.oom_kills:
-        from swarmd.system import oom_kills  # noqa: PLC0415 - rarely needed
+        from swarmd.system.processes import oom_kills  # noqa: PLC0415 - rarely needed
 
         yield "", oom_kills.describe(details.oom_kills)
     others = (item for item in state.replicas if item.slot and item.state != "running")

@@ -4,7 +4,7 @@ import os
 from pathlib import Path
 from typing import Final
 
-from swarmd.text import is_unicode
+from swarmd.common.text import is_unicode
 
 SYSTEM_DIRECTORIES: Final = frozenset(
     {"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin", "/snap/bin"}

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import click
 
-from swarmd.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.daily import screens
 from swarmd.ctl.json_client import Manager, connect, names_argument, reporting_errors
 from swarmd.ctl.json_messages import (

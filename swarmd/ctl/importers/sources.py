@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from swarmd import text
+from swarmd.common import text
 from swarmd.errors import InvalidArgumentError
 
 MAX_FILE_BYTES: Final = 4 << 20

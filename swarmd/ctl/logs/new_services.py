@@ -8,7 +8,7 @@ from typing import Final, NoReturn
 from grpc import aio
 
 from swarmd import api
-from swarmd.concurrency import background, first_of
+from swarmd.common.concurrency import background, first_of
 from swarmd.ctl.client import programs
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all

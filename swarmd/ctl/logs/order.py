@@ -28,7 +28,7 @@ async def in_order(
     With `follow`, only the backlog is sorted: the messages before the first pause. Each batch
     is lazy, and must be consumed before the next. `trim` selects the messages of the backlog.
     """
-    from swarmd.concurrency import OwnedTasks, wait_any  # noqa: PLC0415 - asyncio is slow to import
+    from swarmd.common.concurrency import OwnedTasks, wait_any  # noqa: PLC0415 - asyncio is slow to import
 
     sorter, stream, owned = LogSorter(), aiter(responses), OwnedTasks()
     deadline = 0.0

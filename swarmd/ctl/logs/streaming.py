@@ -16,10 +16,10 @@ import click
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.runtime import task_logs
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.reconnection import wait_for_manager
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.logs.buffering import suggest_unbuffered
 from swarmd.ctl.logs.order import Trim, in_order
 from swarmd.ctl.logs.printers import JsonPrinter, TextPrinter, create_printer
@@ -87,7 +87,7 @@ async def show_logs(
     """Print logs and return the exit status. Each name is looked up in `kinds`, in order."""
     import asyncio  # noqa: PLC0415 - deferred for startup time
 
-    from swarmd.concurrency import first_of  # noqa: PLC0415
+    from swarmd.common.concurrency import first_of  # noqa: PLC0415
 
     sources = await find_sources(control, kinds, names)
     services, tasks = sources.services, sources.tasks

@@ -100,7 +100,7 @@ def show_objects(output_format: str, messages: Sequence[Message]) -> None:
     if output_format == "proto":
         show_json(messages)
         return
-    from swarmd.docker_json.objects import to_full_json  # noqa: PLC0415 - deferred for startup time
+    from swarmd.features.docker_json.objects import to_full_json  # noqa: PLC0415 - deferred for startup time
 
     objects = list(map(to_full_json, messages))
     if output_format == "json":

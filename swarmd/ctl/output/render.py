@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from swarmd.command_line.warning import WARNING_PREFIX
+from swarmd.ctl.command_line.warning import WARNING_PREFIX
 from swarmd.ctl.output.table import (
     Colored,
     Notes,

@@ -19,8 +19,8 @@ import threading
 from pathlib import Path
 from typing import Final
 
-from swarmd import locations
 from swarmd.config import ENGINE_API_SOCKET, user_socket
+from swarmd.state import locations
 
 MARKER: Final = "swarmd-dial-stdio/1"
 CONTROL, ENGINE, DASHBOARD = _APIS = ("control", "engine", "dashboard")

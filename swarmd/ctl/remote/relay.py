@@ -13,8 +13,8 @@ from pathlib import Path
 from random import SystemRandom
 from typing import Final, Self
 
-from swarmd.backoff import Backoff
-from swarmd.command_line.warning import warn
+from swarmd.common.backoff import Backoff
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable_text
 from swarmd.ctl.remote.dial_stdio import copy, send_all
 from swarmd.ctl.remote.hosts import Host

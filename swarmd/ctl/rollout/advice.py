@@ -19,14 +19,14 @@ from swarmd.api.releases.verdicts import Progress
 from swarmd.api.replicas import failures
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.placement_keys import unmet
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
+from swarmd.common.text import strip_colors
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_tasks
 from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.views.explanations import problem_lines
 from swarmd.ctl.views.states import get_state
-from swarmd.text import strip_colors
 
 _MAX_LOG_LINES: Final = 5
 _OPTIONAL_SECONDS: Final = 3.0  # logs and node problems must not delay the result for long

@@ -7,8 +7,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.releases.verdicts import Progress
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.advice import explain_wait, list_node_problems
 from swarmd.ctl.rollout.progress import ProgressDisplay

@@ -15,7 +15,6 @@ from swarmd.api.program_names import name_of
 from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.releases import deployments
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.deployments import (
     NO_LIMIT_SECONDS,
@@ -26,6 +25,7 @@ from swarmd.ctl.client.deployments import (
 )
 from swarmd.ctl.client.reconnection import optional
 from swarmd.ctl.client.resolve import list_named
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout import reporting as output
 from swarmd.ctl.rollout import unmanaged_code

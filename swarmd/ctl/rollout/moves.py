@@ -18,7 +18,7 @@ from swarmd.api.lifecycle.moves import Outcome, State
 from swarmd.api.protos.maintenance_pb2 import TaskChange
 from swarmd.api.scheduling import pairs
 from swarmd.api.settings import options
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
 from swarmd.ctl.output.table import printable

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 import click
 
-from swarmd.command_line.ignored_flags import IndependentOption
-from swarmd.command_line.timeouts import Timeout
+from swarmd.ctl.command_line.ignored_flags import IndependentOption
+from swarmd.ctl.command_line.timeouts import Timeout
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.ctl.output.table import printable
 

@@ -16,10 +16,10 @@ from swarmd.api.releases import deployments, revisions
 from swarmd.api.releases.payload_versions import superseded_warnings
 from swarmd.api.releases.reports import summarize
 from swarmd.api.releases.verdicts import Progress
-from swarmd.command_line.warning import format_warning
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.reconnection import optional
 from swarmd.ctl.client.resolve import list_all
+from swarmd.ctl.command_line.warning import format_warning
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout import following
 from swarmd.ctl.rollout.advice import describe_recovery, explain_wait

@@ -6,11 +6,11 @@ from typing import Any
 import click
 
 from swarmd.api.protos.maintenance_pb2 import TransferRequest, TransferResponse
-from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client import maintenance
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache
+from swarmd.ctl.command_line.timeouts import OPTIONAL_TIMEOUT
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output import task_changes
 from swarmd.ctl.output.table import printable
 from swarmd.errors import FailedPreconditionError

@@ -14,10 +14,10 @@ from swarmd.api.display import unclean_stops
 from swarmd.api.display.words import counted
 from swarmd.api.enums import ANY_ACTION
 from swarmd.api.networking import domains
-from swarmd.command_line.warning import warn
-from swarmd.concurrency import background, time_limit
+from swarmd.common.concurrency import background, time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_tasks
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable
 from swarmd.errors import SwarmError
 

@@ -12,9 +12,9 @@ from swarmd import api
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.proxy_pb2 import DomainStatus
 from swarmd.api.settings import options
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.domains import wait_for_domains
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.ctl.output.table import printable
 from swarmd.errors import SwarmError

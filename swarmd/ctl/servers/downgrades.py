@@ -25,7 +25,7 @@ from swarmd.api.settings.options import OPTIONS, Option
 from swarmd.ctl.client.connection import Control
 from swarmd.errors import InvalidArgumentError
 from swarmd.rpc.lists import if_supported, read_list
-from swarmd.system.endpoint_variables import is_endpoint
+from swarmd.system.service_managers.endpoint_variables import is_endpoint
 
 # Removing this option would separate a service from its data. Older nodes refuse to start it.
 _SAFE_IF_STOPPED: Final = OPTIONS["data_name"]

@@ -9,7 +9,6 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, Final
 
-from swarmd import locations
 from swarmd.ctl.remote.shell import Shell
 from swarmd.ctl.servers.node_addresses import ADVERTISE, DATA_PATH, LISTEN
 from swarmd.ctl.servers.packages import APT_INSTALL, Package, stage, uninterrupted
@@ -17,6 +16,7 @@ from swarmd.errors import FailedPreconditionError, UnavailableError
 from swarmd.rpc.sockets import split_host_port, unmap_ipv4
 from swarmd.security.certificates import BadCertificateError, parse_chain, parse_identity
 from swarmd.security.identity import Identity
+from swarmd.state import locations
 from swarmd.state.state_dir import StateDir
 
 _DEBIAN_PACKAGES: Final = {"etcd": "etcd-server", "nginx": "nginx"}

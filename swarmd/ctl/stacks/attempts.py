@@ -18,9 +18,9 @@ from grpc import aio
 
 from swarmd.api.protos.deployments_pb2 import RejectDeploymentRequest
 from swarmd.api.protos.revisions_pb2 import ListStackRevisionsRequest
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.releases import call_releases
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.remote.ssh import runtime_directory
 from swarmd.ctl.settings import Settings
 from swarmd.errors import SwarmError

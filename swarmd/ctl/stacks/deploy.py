@@ -29,7 +29,6 @@ from swarmd.api.releases.equivalence import keep_stored_form
 from swarmd.api.releases.payload_versions import base_name, next_version
 from swarmd.api.runtime import confinement, replica_data, secret_env
 from swarmd.api.settings import option_support, service_warnings
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.artifacts import pin_artifacts
 from swarmd.ctl.client.connection import Control
@@ -37,6 +36,7 @@ from swarmd.ctl.client.image_digests import keep_digest, pin_images
 from swarmd.ctl.client.objects import ConflictError, Reporter, call_for_kind, wrap_rpc_error
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import display_name, list_all, list_named, list_stack_objects
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.objects import LOCAL_NETWORKS
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.table import printable

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from swarmd import api, masking
+from swarmd import api
 from swarmd.api import services
 from swarmd.api.display.words import counted
 from swarmd.api.jobs import runs
@@ -12,10 +12,11 @@ from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.releases import _builds, revisions, spec_diff
 from swarmd.api.runtime import secret_env
 from swarmd.api.settings import options
-from swarmd.command_line.warning import format_warning
+from swarmd.common import masking
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import display_name, list_all, list_stack_objects, list_tasks
+from swarmd.ctl.command_line.warning import format_warning
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.history import format_differences
 from swarmd.ctl.stacks import deploy

@@ -3,14 +3,15 @@
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
-from swarmd import api, docker_objects
+from swarmd import api
 from swarmd.api import labels
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import stopping
 from swarmd.api.releases import _builds
 from swarmd.api.runtime import anonymous_volumes, images
 from swarmd.ctl.stacks import local_engine
-from swarmd.docker_objects import is_same_build
+from swarmd.features import docker_objects
+from swarmd.features.docker_objects import is_same_build
 
 _MAX_REPLACED: Final = 50
 

@@ -11,10 +11,10 @@ from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.programs_pb2 import GetTargetsRequest
 from swarmd.api.runtime import images
 from swarmd.api.scheduling.engines import EngineKind
-from swarmd.clock import SystemClock
-from swarmd.command_line.warning import warn
+from swarmd.common.clock import SystemClock
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_named, list_stack_objects
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output import words
 from swarmd.ctl.stacks import local_images, new_volumes

@@ -6,7 +6,7 @@ from swarmd import api
 from swarmd.api import supervisor_programs
 from swarmd.api.lifecycle import stopping
 from swarmd.api.settings import options
-from swarmd.command_line.warning import warn
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.stacks.deploy import obsolete_services

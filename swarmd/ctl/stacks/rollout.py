@@ -7,10 +7,10 @@ import click
 from swarmd import api
 from swarmd.api.protos.deployments_pb2 import StartDeploymentRequest
 from swarmd.api.settings import cluster_warnings
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.domains import check_domains
 from swarmd.ctl.client.resolve import list_stack_objects
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.following import run_deployment

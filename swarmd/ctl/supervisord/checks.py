@@ -27,9 +27,9 @@ from swarmd.ctl.supervisord.source import Source
 from swarmd.ctl.supervisord.unit_paths import Use
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.state.unit_view import UnitView
-from swarmd.system import log_paths
-from swarmd.system.file_access import as_user
-from swarmd.system.trusted_paths import UnsafePathError
+from swarmd.system.files import log_paths
+from swarmd.system.files.file_access import as_user
+from swarmd.system.files.trusted_paths import UnsafePathError
 
 _FIRST_USER_PORT: Final = 1024
 

@@ -14,9 +14,9 @@ from swarmd.api.protos.deployments_pb2 import StartDeploymentRequest
 from swarmd.api.releases import deployments
 from swarmd.api.settings import kinds
 from swarmd.api.settings.node_reports import wait_for_reports
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_labelled, list_stack_objects
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.stacks import obsolete, rollout

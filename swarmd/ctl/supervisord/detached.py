@@ -21,7 +21,7 @@ from swarmd.errors import SwarmError
 from swarmd.launcher import python_command
 from swarmd.state.state_dir import StateDir
 from swarmd.system import libc
-from swarmd.system.file_locks import try_lock
+from swarmd.system.files.file_locks import try_lock
 
 _POLL_SECONDS: Final = 0.05
 

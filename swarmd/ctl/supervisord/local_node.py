@@ -5,9 +5,9 @@ from pathlib import Path
 
 import click
 
-from swarmd import locations
 from swarmd.ctl.settings import Settings
 from swarmd.errors import PermissionDeniedError
+from swarmd.state import locations
 from swarmd.state.mirror import read_report
 from swarmd.state.state_dir import StateDir
 

@@ -17,7 +17,7 @@ from swarmd.ctl.supervisord import programs
 from swarmd.ctl.supervisord.settings import EndpointSettings, find_user
 from swarmd.state import unit_view
 from swarmd.state.state_dir import StateDir
-from swarmd.system import log_paths, trusted_paths
+from swarmd.system.files import log_paths, trusted_paths
 
 _AUTO_MARK: Final = "---supervisor-"
 """Part of the name of an AUTO log, by which supervisord also recognizes and deletes it."""

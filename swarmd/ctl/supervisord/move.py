@@ -53,7 +53,7 @@ from swarmd.state.mirror import read_report
 from swarmd.state.stack_gates import Gate
 from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import StateDir
-from swarmd.system.units import show_unit, systemctl
+from swarmd.system.service_managers.units import show_unit, systemctl
 
 _DEPLOY_SECONDS: Final = 120.0  # in addition to the longest startsecs
 _START_SECONDS: Final = 20.0

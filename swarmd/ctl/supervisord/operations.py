@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Mapping
 from random import SystemRandom
 from typing import Any, Final
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import labels, supervisor_programs, tasks
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import (
@@ -22,6 +22,7 @@ from swarmd.api.protos.revisions_pb2 import ListStackRevisionsRequest, RevisionN
 from swarmd.api.releases import deployments, revisions
 from swarmd.api.replicas import failures, slots
 from swarmd.api.settings import kinds
+from swarmd.common import ids
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.objects import wrap_rpc_error
 from swarmd.ctl.client.releases import call_releases

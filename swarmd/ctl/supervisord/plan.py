@@ -15,6 +15,7 @@ import psutil
 from swarmd import api
 from swarmd.api.networking.sockets import Address
 from swarmd.api.settings import options
+from swarmd.common.text import is_unicode
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.importers import owners, supervisor, supervisor_file
 from swarmd.ctl.importers.directives import Section
@@ -36,8 +37,7 @@ from swarmd.state.mirror import read_report
 from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import StateDir
 from swarmd.state.unit_view import UnitView
-from swarmd.system.endpoint_variables import ENDPOINT_VARIABLE
-from swarmd.text import is_unicode
+from swarmd.system.service_managers.endpoint_variables import ENDPOINT_VARIABLE
 
 _REFERENCE: Final = re.compile(r"%\(ENV_(\w+)\)s")
 _STORED: Final = secrets.token_hex(16)  # stands for a password that only its secret has

@@ -12,10 +12,10 @@ from typing import Any, Final
 
 import psutil
 
+from swarmd.ctl.boot import node_sections
 from swarmd.errors import FailedPreconditionError
 from swarmd.state.stack_units import drop_in_path
-from swarmd.system import node_sections
-from swarmd.system.units import show_unit, systemctl
+from swarmd.system.service_managers.units import show_unit, systemctl
 
 UNITS: Final = ("supervisor.service", "supervisord.service")
 _PROGRAM: Final = re.compile(r"(.*/|supervisor\.)?supervisord(\.py)?")

@@ -11,7 +11,7 @@ from swarmd.api import supervisor_programs, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 from swarmd.ctl.client.connection import CALL_TIMEOUT_SECONDS, Control
 from swarmd.ctl.client.resolve import list_stack_objects, list_tasks
 from swarmd.ctl.output.render import echo_wrapped
@@ -22,7 +22,7 @@ from swarmd.errors import SwarmError
 from swarmd.state.stack_gates import Gate, Phase
 from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import StateDir
-from swarmd.system.units import systemctl
+from swarmd.system.service_managers.units import systemctl
 
 _POLL_SECONDS: Final = 0.05
 

@@ -19,8 +19,8 @@ from swarmd import api
 from swarmd.api import supervisor_programs
 from swarmd.ctl.supervisord.predecessor import Predecessor
 from swarmd.errors import FailedPreconditionError
-from swarmd.system.endpoint_variables import ENDPOINT_VARIABLE
-from swarmd.system.file_access import User, as_user
+from swarmd.system.files.file_access import User, as_user
+from swarmd.system.service_managers.endpoint_variables import ENDPOINT_VARIABLE
 
 SERVICE: Final = supervisor_programs.ENDPOINT
 PASSWORD_VARIABLE: Final = "SUPERVISOR_ENDPOINT_PASSWORD_{}"  # noqa: S105 - by server index

@@ -29,7 +29,7 @@ from swarmd.ctl.supervisord import log_files, unit_settings
 from swarmd.ctl.supervisord.predecessor import Predecessor
 from swarmd.ctl.supervisord.settings import SERVICE, EndpointSettings, find_user
 from swarmd.state.stack_units import StackUnit
-from swarmd.system.flushing import flush_user_files
+from swarmd.system.files.flushing import flush_user_files
 
 _DAEMON_OPTIONS: Final = (
     "identifier loglevel logfile logfile_maxbytes logfile_backups pidfile user minfds minprocs"

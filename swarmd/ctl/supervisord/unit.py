@@ -27,8 +27,8 @@ from swarmd.state.stack_units import (
     read_drop_in,
 )
 from swarmd.state.state_dir import READABLE_DIR, StateDir, make_directory, remove_file, replace_file
+from swarmd.system.service_managers.units import show_unit, systemctl
 from swarmd.system.trees import remove_tree
-from swarmd.system.units import show_unit, systemctl
 
 _POLL_SECONDS: Final = 0.05
 # A started unit would run every program a second time, and its ExecStop would stop swarmd's.

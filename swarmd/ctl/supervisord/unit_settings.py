@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from swarmd.api.runtime import capabilities, env_files
 from swarmd.api.settings.options import BY_LABEL, OPTIONS
+from swarmd.common.text import is_unicode
 from swarmd.ctl.importers import systemd_file, systemd_process, systemd_syntax
 from swarmd.ctl.importers.directives import Directive, Notice, Section
 from swarmd.ctl.importers.draft import ulimit
@@ -22,11 +23,10 @@ from swarmd.ctl.supervisord.predecessor import is_supervisord_command, read_plac
 from swarmd.ctl.supervisord.settings import EndpointSettings, find_user, is_inherited
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.state.stack_units import DROP_IN_NAME, StackUnit
-from swarmd.system import trusted_paths
-from swarmd.system.file_access import User
-from swarmd.system.flushing import flush_user_files
-from swarmd.system.units import show_unit
-from swarmd.text import is_unicode
+from swarmd.system.files import trusted_paths
+from swarmd.system.files.file_access import User
+from swarmd.system.files.flushing import flush_user_files
+from swarmd.system.service_managers.units import show_unit
 
 # systemd still applies these. They create the main process's surroundings, or start and stop it.
 _KEPT: Final = (

@@ -29,11 +29,11 @@ from swarmd.api.releases.reports import (
 from swarmd.api.releases.verdicts import Progress, Verdict, awaits_restart, evaluate, without_slots
 from swarmd.api.replicas import failures
 from swarmd.api.tasks import is_serving
-from swarmd.command_line.warning import warn
-from swarmd.concurrency import OwnedTasks, cancel_and_wait, time_limit
+from swarmd.common.concurrency import OwnedTasks, cancel_and_wait, time_limit
 from swarmd.ctl.client.breakers import list_breakers
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache, list_all, list_tasks
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.advice import (
     describe_recovery,

@@ -10,7 +10,7 @@ from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import moves
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import canaries
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_tasks
 from swarmd.ctl.output.table import printable

@@ -11,11 +11,11 @@ from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.api.lifecycle import dependencies, held_releases, stopping, switching
 from swarmd.api.protos.governor_pb2 import ResumeServiceRequest
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client import maintenance
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
 from swarmd.ctl.client.updating import update_service
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.rollout import moves
 from swarmd.ctl.swarmkit.converge import converge
 from swarmd.ctl.swarmkit.stopped_tasks import wait_for_tasks_to_stop

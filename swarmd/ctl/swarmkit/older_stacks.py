@@ -13,12 +13,12 @@ from swarmd.api.lifecycle import manual_changes
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import StartDeploymentRequest
 from swarmd.api.releases import canaries
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.objects import Reporter, remove, wrap_rpc_error
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import list_stack_objects, list_tasks
 from swarmd.ctl.client.updating import update_service
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable, printable_text
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.swarmkit.converge import converge

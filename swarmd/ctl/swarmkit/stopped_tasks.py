@@ -7,10 +7,10 @@ import click
 from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.display.words import counted
-from swarmd.command_line.warning import warn
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.rollout.unclean_stops import UncleanStops
 from swarmd.ctl.swarmkit.converge import watch_changes
 

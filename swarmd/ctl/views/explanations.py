@@ -28,7 +28,7 @@ from swarmd.ctl.output.render import (
 )
 from swarmd.ctl.output.table import Colored
 from swarmd.ctl.views import states
-from swarmd.system import oom_kills
+from swarmd.system.processes import oom_kills
 
 _State = api.TaskState
 _NANO: Final = 10**9

@@ -5,10 +5,10 @@ from random import Random
 from typing import Any, Final
 
 from swarmd.api.protos import etcd_pb2 as etcd
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import CorruptStateError, ResourceExhaustedError, SwarmError, UnavailableError
-from swarmd.logs import fields, get_logger
 from swarmd.security.encryption import DecryptionError, RecordCipher
 from swarmd.store.backend import Change, CompactedError, Row, Snapshot, corrupt_store_error
 from swarmd.store.etcd import keys

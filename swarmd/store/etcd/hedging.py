@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeVar
 
-from swarmd.concurrency import OwnedTasks, cancel_and_wait, wait_any
+from swarmd.common.concurrency import OwnedTasks, cancel_and_wait, wait_any
 from swarmd.errors import UnavailableError
 
 T = TypeVar("T")

@@ -14,8 +14,8 @@ from typing import Any, Final
 import grpc
 
 from swarmd.api.protos import etcd_pb2 as etcd
-from swarmd.clock import Clock
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.store.etcd.client import OPTIONS
 from swarmd.system.escaping import grpc_target
 

@@ -12,11 +12,11 @@ from random import Random
 from typing import Final
 
 from swarmd.api.protos import etcd_pb2 as etcd
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import OwnedTasks, Watched, time_limit
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import OwnedTasks, Watched, time_limit
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError, UnavailableError
-from swarmd.logs import fields, get_logger
 from swarmd.store.etcd.client import EtcdClient
 from swarmd.store.etcd.hedging import ATTEMPT_TIMEOUT_SECONDS, hedge
 from swarmd.store.etcd.keepalive import KeepaliveThread

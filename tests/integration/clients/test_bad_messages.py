@@ -13,7 +13,7 @@ from grpc import aio
 from swarmd import api
 from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherStub
 from swarmd.api.protos.watch_pb2_grpc import WatchStub
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc.channel import dial_control
 from swarmd.rpc.limits import MAX_MESSAGE_BYTES

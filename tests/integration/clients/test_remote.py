@@ -15,7 +15,7 @@ import pexpect
 import psutil
 import pytest
 
-from swarmd.system.sandbox_support import find_obstacle
+from swarmd.system.sandbox.sandbox_support import find_obstacle
 from tests.fakes.running_node import is_alive
 from tests.support.cluster import wait
 from tests.support.doc_page import DocPage

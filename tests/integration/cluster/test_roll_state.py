@@ -2,7 +2,7 @@
 
 import pytest
 
-from swarmd.concurrency import background
+from swarmd.common.concurrency import background
 from swarmd.ctl.client.connection import connect
 from swarmd.ctl.client.resolve import local_node_id
 from swarmd.ctl.servers.roll import draining

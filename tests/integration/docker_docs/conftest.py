@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.ctl.main import main
 from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.server import make_server

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.errors import CannotBootError
 from swarmd.state.state_dir import StateDir
 from tests.support import builders

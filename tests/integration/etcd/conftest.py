@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.security.encryption import RecordCipher
 from swarmd.store import Store
 from swarmd.store.etcd import EtcdBackend, EtcdClient, EtcdLease

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.rpc.etcd_handover import ACCEPTED, HANDOVER_SOCKET, PREFACE, send_connection
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import WORKER

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.security.encryption import RecordCipher, key_id
 from swarmd.store import Deleted, Select, Store, Updated
 from swarmd.store.etcd import EtcdBackend, EtcdClient, EtcdLease, keys

@@ -10,7 +10,7 @@ from swarmd import api
 from swarmd.api import conditions
 from swarmd.api.conditions import StopReason
 from swarmd.api.replicas import overlap
-from swarmd.concurrency import OwnedTasks
+from swarmd.common.concurrency import OwnedTasks
 from tests.support.host_engine import eventually, supervisorctl
 
 pytestmark = pytest.mark.timeout(240)

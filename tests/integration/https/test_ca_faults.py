@@ -9,7 +9,7 @@ import requests
 from acme.client import ClientV2
 
 from swarmd.api.protos.proxy_pb2 import ProxySettings
-from swarmd.https_adapter import HttpsAdapter
+from swarmd.common.https_adapter import HttpsAdapter
 from swarmd.security.certificates import key_pem
 from tests.support.acme import Pebble, pebble
 from tests.support.namespaces import enter_network_namespace

@@ -8,7 +8,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from swarmd.system.process_exits import has_exited
+from swarmd.system.processes.process_exits import has_exited
 from tests.integration.https.sites import OPTIONS, Cluster, default_nginx, nginx_master
 from tests.integration.https.visitors import CHAT, Visitors, websocket
 from tests.integration.networks.cluster import sh

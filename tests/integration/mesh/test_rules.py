@@ -5,7 +5,7 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.system.commands import run, run_async
 from tests.support.cluster import wait
 from tests.support.conntrack import remaining_seconds

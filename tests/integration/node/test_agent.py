@@ -13,7 +13,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.settings import kinds
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.errors import CannotBootError, CorruptStateError, NotFoundError, UnavailableError
 from swarmd.ipc.messages import Ready, Status
 from swarmd.security.identity import WORKER

@@ -15,7 +15,7 @@ from swarmd import api
 from swarmd.api.protos.ca_pb2_grpc import CAServicer, CAStub
 from swarmd.api.protos.control_pb2_grpc import ControlServicer
 from swarmd.api.protos.watch_pb2_grpc import WatchServicer
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.errors import (
     NotFoundError,
 )

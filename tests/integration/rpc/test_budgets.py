@@ -11,7 +11,7 @@ from grpc import aio
 from swarmd import api
 from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherServicer, DispatcherStub
 from swarmd.api.protos.logbroker_pb2_grpc import LogBrokerServicer, LogBrokerStub
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.errors import Status
 from swarmd.rpc import acceptor, calls
 from swarmd.rpc.authorize import Authorizer, NodeStatus

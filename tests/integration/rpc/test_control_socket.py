@@ -8,7 +8,7 @@ import socket
 import grpc
 import pytest
 
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.errors import (
     CannotBootError,
     UnavailableError,

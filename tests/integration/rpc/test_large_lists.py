@@ -10,7 +10,7 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.ctl.client.connection import Control, Settings
 from swarmd.ctl.client.resolve import list_all, list_tasks
 from swarmd.rpc.authorize import Authorizer

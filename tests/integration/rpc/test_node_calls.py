@@ -8,11 +8,12 @@ from random import Random
 import pytest
 from grpc import aio
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api.protos.node_calls_pb2 import CallFrame
 from swarmd.api.protos.node_calls_pb2_grpc import NodeCallsStub
 from swarmd.api.settings import kinds
-from swarmd.clock import SystemClock
+from swarmd.common import ids
+from swarmd.common.clock import SystemClock
 from swarmd.errors import (
     NotFoundError,
     PermissionDeniedError,

@@ -10,9 +10,9 @@ from pathlib import Path
 import psutil
 import pytest
 
+from swarmd.features.task_usage import read_tasks
 from swarmd.state.state_dir import StateDir
-from swarmd.system import landlock
-from swarmd.system.task_usage import read_tasks
+from swarmd.system.sandbox import landlock
 from tests.support.cluster import wait
 from tests.support.exec_client import run_ctl
 from tests.support.sandbox import PROBE, SECONDS, ctl, open_directory

@@ -13,7 +13,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.protos.ca_pb2_grpc import CAStub
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, UnauthenticatedError
 from swarmd.rpc.authorize import Authorizer

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.state.state_dir import StateDir
 from tests.fakes.scripted_engine import VALID_RESPONSES, ScriptedEngine, scripted_engine
 from tests.support.docker_engine import state_directory

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmd.system import oom_kills
+from swarmd.system.processes import oom_kills
 from tests.fakes.running_node import freeze
 from tests.support import cgroups
 from tests.support.cluster import RealNode, wait

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmd.system.sandbox_support import find_obstacle
+from swarmd.system.sandbox.sandbox_support import find_obstacle
 from tests.integration.sockets.sites import FAST_CHECKS, IS_ROOT, START_FIRST
 from tests.support.cluster import wait
 from tests.support.ports import free_port

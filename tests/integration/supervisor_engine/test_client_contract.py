@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 from swarmd import api
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from tests.support.host_engine import host_engine, state_directory
 from workers.agent.executors.errors import GoneError
 from workers.agent.executors.supervisor.link import Notifications

@@ -16,7 +16,7 @@ from typing import Final
 
 import pytest
 
-from swarmd.system import namespaces
+from swarmd.system.sandbox import namespaces
 from tests.support import cgroups
 from tests.support.host import environment, mounts, python_processes
 from tests.support.namespaces import CLONE_NEWNET

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from swarmd import api
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.security.backup_format import PartWriter, SecretKind
 from swarmd.security.root_ca import RootCA
 from swarmd.store import MemoryBackend, Store, backup

@@ -7,10 +7,10 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
-from swarmd import locations
 from swarmd.cli import options
 from swarmd.cli.options import environment, node_config, node_options, with_live_changes
 from swarmd.config import NodeConfig
+from swarmd.state import locations
 from swarmd.state.state_dir import StateDir
 
 DEFAULT = Path("/var/lib/swarmd")

@@ -6,11 +6,11 @@ from pathlib import Path
 import click
 import pytest
 
-from swarmd import locations
 from swarmd.cli.options import node_config
 from swarmd.cli.preflight import check_values
 from swarmd.cli.run import run
 from swarmd.ctl import settings
+from swarmd.state import locations
 
 
 @pytest.fixture(autouse=True)

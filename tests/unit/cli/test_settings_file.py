@@ -6,10 +6,10 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
-from swarmd import locations
 from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.cli.options import node_config, node_options
 from swarmd.config import NodeConfig
+from swarmd.state import locations
 
 parsed: list[NodeConfig] = []
 

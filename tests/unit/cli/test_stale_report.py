@@ -8,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 from swarmd.cli.node_report import NodeReport
 from swarmd.state.state_dir import StateDir
-from swarmd.system.boot_ids import process_identity
-from swarmd.system.process_exits import has_exited
+from swarmd.system.processes.boot_ids import process_identity
+from swarmd.system.processes.process_exits import has_exited
 
 
 def test_thread_is_not_a_process():

@@ -4,9 +4,10 @@ import contextlib
 
 import pytest
 
-from swarmd import api, docker_objects
+from swarmd import api
 from swarmd.ctl.stacks import new_volumes
 from swarmd.errors import FailedPreconditionError
+from swarmd.features import docker_objects
 from workers.agent.executors.docker import description
 
 EXTERNAL = {"type": "VOLUME", "source": "data"}

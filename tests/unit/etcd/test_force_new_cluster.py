@@ -8,7 +8,7 @@ from swarmd.api.protos.raftlog_pb2 import LogOwner
 from swarmd.errors import CannotBootError
 from swarmd.state.quorum_file import FORCED, QuorumFile
 from swarmd.state.state_dir import StateDir
-from tests.unit.migration.raft_files import LogWriter
+from tests.unit.cli.migration.raft_files import LogWriter
 from workers.etcd import wal_recovery
 from workers.etcd.force_new_cluster import prepare_quorum
 

@@ -12,7 +12,7 @@ import pytest
 from swarmd.api.protos import raftpb_pb2 as raftpb
 from swarmd.api.protos.raftlog_pb2 import LogOwner
 from swarmd.store.etcd import wal
-from tests.unit.migration.raft_files import ENTRY, LogWriter
+from tests.unit.cli.migration.raft_files import ENTRY, LogWriter
 from workers.etcd import wal_recovery
 
 OWNER = 7

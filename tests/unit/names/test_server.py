@@ -17,7 +17,7 @@ import pytest
 from dns.message import make_query
 from dns.rcode import FORMERR, NOERROR, NOTIMP, NXDOMAIN, REFUSED, SERVFAIL
 
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.state.dns_clients import DnsClient, DnsClients
 from swarmd.state.state_dir import StateDir
 from tests.fuzz import dns_messages

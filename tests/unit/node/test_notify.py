@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from swarmd.node import run
-from swarmd.system.notify import notify
+from swarmd.system.service_managers.notify import notify
 
 
 @pytest.mark.parametrize("abstract", [False, True])

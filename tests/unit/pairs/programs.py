@@ -4,10 +4,11 @@ import asyncio
 from collections import Counter
 from random import Random
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import labels
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.releases import deployments
+from swarmd.common import ids
 from tests.unit.pairs.cluster import Cluster
 from workers.manager.deployments.server import DeploymentsApi
 from workers.simulation.engine import Behaviour

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from swarmd.state.write_behind import SLOW_SECONDS, WriteBehind
-from swarmd.system.flushing import STALL_SECONDS
+from swarmd.system.files.flushing import STALL_SECONDS
 from tests.fakes.clock import FakeClock
 
 

@@ -238,7 +238,7 @@ async def test_concurrent_reader_does_not_block_writer(path: Path) -> None:
 WRITER = """
 import asyncio, pathlib, sys
 from swarmd import api
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.store import SqliteBackend, Store
 
 async def main():

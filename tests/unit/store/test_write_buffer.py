@@ -8,7 +8,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.errors import ResourceExhaustedError
 from swarmd.security.encryption import RecordCipher
 from swarmd.store import SqliteBackend, Store

@@ -8,7 +8,7 @@ import pytest
 
 
 def test_boot_of_a_container_is_the_start_of_its_init_process():
-    script = "from swarmd.system.boot_ids import boot_time; print(boot_time())"
+    script = "from swarmd.system.processes.boot_ids import boot_time; print(boot_time())"
     before = time.time()
     command = ["unshare", "--map-root-user", "--pid", "--fork", "--mount-proc"]
     if subprocess.run([*command, "true"], check=False, capture_output=True).returncode:

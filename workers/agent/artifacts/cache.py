@@ -24,17 +24,17 @@ from typing import Final
 from swarmd import api
 from swarmd.api.releases import artifacts
 from swarmd.api.releases.artifacts import PREFIX_CHARS, Release
-from swarmd.artifacts import limits
-from swarmd.artifacts.incoming import PARTIAL_SUFFIX
-from swarmd.artifacts.limits import ArtifactError, NoSpaceError
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError, UnavailableError
+from swarmd.features.artifacts import limits
+from swarmd.features.artifacts.incoming import PARTIAL_SUFFIX
+from swarmd.features.artifacts.limits import ArtifactError, NoSpaceError
 from swarmd.launcher import python_command
-from swarmd.logs import fields, get_logger
 from swarmd.state.artifact_dirs import RECORD_SUFFIX, ArtifactDirs
 from swarmd.state.state_dir import replace_file
-from swarmd.system.flushing import flush, flush_file_system
+from swarmd.system.files.flushing import flush, flush_file_system
 from swarmd.system.trees import remove_tree
 from workers.agent.artifacts import writable
 from workers.agent.artifacts.links import CurrentLinks

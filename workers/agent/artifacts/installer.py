@@ -16,8 +16,8 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
-from swarmd.artifacts import limits, unpack
 from swarmd.errors import SwarmError
+from swarmd.features.artifacts import limits, unpack
 from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.system.libc import kill_on_parent_exit
 
@@ -43,7 +43,7 @@ def install(request: dict[str, Any]) -> None:
     """Create the release's directory and give it to its user. Raise SwarmError on failure."""
     archive, directory, progress = Path(request["archive"]), Path(request["directory"]), _Progress()
     if not archive.exists():
-        from swarmd.artifacts import download  # noqa: PLC0415 - an upload needs no HTTP
+        from swarmd.features.artifacts import download  # noqa: PLC0415 - an upload needs no HTTP
 
         secret = request["secret"]
         credentials = {} if secret is None else download.credential_headers(bytes.fromhex(secret))

@@ -22,8 +22,8 @@ from swarmd.api.lifecycle import health_checks
 from swarmd.api.releases import artifacts
 from swarmd.api.releases.artifacts import Release
 from swarmd.api.settings import options
-from swarmd.clock import Clock
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.state.artifact_dirs import ArtifactDirs, make_traversable
 from swarmd.state.state_dir import fsync_path, remove_file
 from workers.common.reconcile import Failures

@@ -14,12 +14,12 @@ from swarmd.api.protos.artifacts_pb2 import (
     ListRetainedResponse,
 )
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactRetentionStub, ArtifactsStub
-from swarmd.artifacts import limits
-from swarmd.artifacts.incoming import IncomingFile
-from swarmd.artifacts.limits import ArtifactError
-from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import time_limit
 from swarmd.errors import NotFoundError, SwarmError, UnavailableError, UnimplementedError
+from swarmd.features.artifacts import limits
+from swarmd.features.artifacts.incoming import IncomingFile
+from swarmd.features.artifacts.limits import ArtifactError
 from swarmd.rpc.errors import from_rpc_error
 from workers.agent.common.remotes import Remotes
 

@@ -13,11 +13,11 @@ import stat
 from pathlib import Path
 from typing import Final
 
-from swarmd.artifacts import limits
-from swarmd.artifacts.limits import ArtifactError
+from swarmd.features.artifacts import limits
+from swarmd.features.artifacts.limits import ArtifactError
 from swarmd.state.artifact_dirs import make_traversable
 from swarmd.state.state_dir import PRIVATE_DIR
-from swarmd.system import trusted_paths
+from swarmd.system.files import trusted_paths
 from swarmd.system.trees import remove_tree
 
 _MAX_ERROR_CHARS: Final = 300

@@ -12,11 +12,11 @@ from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.data_pb2 import DataCall, DataDirectory, DataStamp
 from swarmd.api.runtime import replica_data
-from swarmd.concurrency import wait_any
+from swarmd.common.concurrency import wait_any
 from swarmd.errors import FailedPreconditionError, NotFoundError, SwarmError, UnimplementedError
 from swarmd.rpc.node_calls import NodeStream, decode
 from swarmd.system.commands import CommandError
-from swarmd.system.flushing import flush_file_system
+from swarmd.system.files.flushing import flush_file_system
 from workers.agent.data import directories, transfer
 from workers.agent.data.directories import Directory
 from workers.agent.data.reporter import DataReporter

@@ -7,14 +7,14 @@ from typing import Final
 from swarmd import api
 from swarmd.api.protos.exec_pb2 import ExecInput, ExecRequest
 from swarmd.api.runtime import exec_requests
-from swarmd.concurrency import OwnedTasks
+from swarmd.common.concurrency import OwnedTasks
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import (
     FailedPreconditionError,
     PermissionDeniedError,
     SwarmError,
     UnimplementedError,
 )
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.node_calls import NodeStream, decode
 from workers.agent.executors.exec import ExecProcess, RunsCommands
 from workers.agent.tasks.task_set import TaskSet

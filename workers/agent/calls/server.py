@@ -10,11 +10,11 @@ from grpc import StatusCode, aio
 
 from swarmd.api.protos.node_calls_pb2 import CallFrame, WatchCallsRequest
 from swarmd.api.protos.node_calls_pb2_grpc import NodeCallsStub
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import OwnedTasks
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import OwnedTasks
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import Status, SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.node_calls import NodeStream
 from workers.common.reconcile import Failures
 

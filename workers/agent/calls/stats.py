@@ -7,7 +7,7 @@ import psutil
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.stats_pb2 import StatsRequest, StatsResponse, TaskStats
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.errors import InvalidArgumentError
 from swarmd.rpc.node_calls import NodeStream, decode
 from workers.agent.common import usage

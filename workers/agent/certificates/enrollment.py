@@ -21,8 +21,9 @@ from swarmd.api.enums import enum_name
 from swarmd.api.protos.ca_pb2_grpc import NodeCAStub
 from swarmd.api.protos.quorum_pb2 import JoinQuorumRequest
 from swarmd.api.protos.quorum_pb2_grpc import QuorumStub
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.config import NodeConfig
 from swarmd.errors import (
     CannotBootError,
@@ -33,7 +34,6 @@ from swarmd.errors import (
     UnauthenticatedError,
     UnavailableError,
 )
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import JoinDialer, dial_to_join, fetch_root
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.tunnel import Tunnels

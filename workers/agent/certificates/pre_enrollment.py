@@ -8,7 +8,7 @@ import logging
 import sys
 from random import SystemRandom
 
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.config import NodeConfig
 from swarmd.errors import SwarmError
 from swarmd.state.state_dir import StateDir

@@ -14,11 +14,11 @@ from typing import Final
 from grpc import aio
 
 from swarmd import api
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import CannotBootError, FailedPreconditionError, SwarmError, UnavailableError
-from swarmd.logs import fields, get_logger
 from swarmd.security.certificates import BadCertificateError, NodeCertificates, new_request
 from swarmd.security.identity import WORKER
 from swarmd.security.root_ca import BACKDATE_SECONDS

@@ -3,8 +3,8 @@
 from typing import Final
 
 from swarmd.api.scheduling.node_problems import ProblemKind, clean
-from swarmd.concurrency import Changes
-from swarmd.logs import fields, get_logger
+from swarmd.common.concurrency import Changes
+from swarmd.common.logs import fields, get_logger
 
 log = get_logger(__name__)
 _MAX_LISTED: Final = 10

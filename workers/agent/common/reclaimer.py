@@ -11,12 +11,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeVar
 
-from swarmd.artifacts.limits import ArtifactError, NoSpaceError
-from swarmd.clock import Clock
-from swarmd.concurrency import background
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import background
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
-from swarmd.system.disk_space import RESERVED, DiskSpace, Room
+from swarmd.features.artifacts.limits import ArtifactError, NoSpaceError
+from swarmd.system.files.disk_space import RESERVED, DiskSpace, Room
 
 log = get_logger(__name__)
 _SAMPLE_SECONDS: Final = 0.1

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Iterable
 
 from swarmd import api
-from swarmd.system.task_usage import Sample, Usage, has_process, read_tasks
+from swarmd.features.task_usage import Sample, Usage, has_process, read_tasks
 
 __all__ = ["Sample", "cpu_percent", "sample"]
 

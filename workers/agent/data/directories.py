@@ -24,7 +24,7 @@ from swarmd.state.state_dir import (
     remove_file,
     replace_file,
 )
-from swarmd.system.flushing import flush
+from swarmd.system.files.flushing import flush
 from swarmd.system.trees import remove_tree
 from workers.agent.data.stamp_files import StampFiles
 

@@ -12,8 +12,8 @@ from swarmd.api.protos.data_pb2 import ReportDataRequest
 from swarmd.api.protos.data_pb2_grpc import DataStub
 from swarmd.api.runtime import replica_data
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.clock import Clock
-from swarmd.concurrency import OwnedTasks, sleep_aligned, wait_any, wait_event
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import OwnedTasks, sleep_aligned, wait_any, wait_event
 from swarmd.errors import FailedPreconditionError, SwarmError, UnimplementedError
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.state.artifact_dirs import ArtifactDirs

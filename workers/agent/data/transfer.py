@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Final
 
-from swarmd.concurrency import OwnedTasks
+from swarmd.common.concurrency import OwnedTasks
 from swarmd.rpc.node_calls import MAX_MESSAGE_BYTES, NodeStream
 from swarmd.system.commands import CommandError
 from workers.agent.data import checksum

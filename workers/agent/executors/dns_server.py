@@ -5,7 +5,7 @@ import contextlib
 import socket
 from typing import Final
 
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 
 _START_SECONDS: Final = 5.0
 _POLL_SECONDS: Final = 0.05

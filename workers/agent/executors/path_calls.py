@@ -23,8 +23,8 @@ from weakref import WeakValueDictionary
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.clock import Clock
-from swarmd.concurrency import background, time_limit, wait_any
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import background, time_limit, wait_any
 from workers.agent.executors.errors import ExecutorError, TemporaryError
 from workers.common.reconcile import Failures
 

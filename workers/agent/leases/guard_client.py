@@ -14,7 +14,7 @@ from swarmd.api.lifecycle import node_loss
 from swarmd.launcher import python_command
 from swarmd.state.state_dir import PRIVATE_DIR, PRIVATE_FILE, StateDir
 from swarmd.state.task_dirs import on_disk
-from swarmd.system.file_locks import try_lock
+from swarmd.system.files.file_locks import try_lock
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor.private_supervisord import environment
 from workers.agent.leases import lease_file

@@ -17,10 +17,10 @@ from swarmd.api import defaults, tasks
 from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.node_loss_pb2 import RenewLeasesRequest, RenewLeasesResponse
 from swarmd.api.protos.node_loss_pb2_grpc import NodeLossStub
-from swarmd.clock import Clock
-from swarmd.concurrency import Changes, wait_event
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Changes, wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError, UnimplementedError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.errors import from_rpc_error
 from workers.agent.executors.errors import (
     ExecutorError,

@@ -19,11 +19,11 @@ from swarmd.api.protos.discovery_pb2 import (
     FoundTask,
 )
 from swarmd.api.protos.discovery_pb2_grpc import DiscoveryStub
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import Watched
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Watched
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError, UnimplementedError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.sockets import join_host_port, source_host, split_host_port
 from workers.agent.networks.view import Records

@@ -11,8 +11,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.networking.private_networks import shares_host_network
-from swarmd.clock import Clock
-from swarmd.concurrency import background, wait_event
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import background, wait_event
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.dns_scope import dns_client_for
 from swarmd.state.state_dir import StateDir

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from swarmd import api
 from swarmd.api.protos.discovery_pb2 import FollowResponse
-from swarmd.clock import Clock
-from swarmd.concurrency import Watched
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Watched
 from swarmd.state import mirror
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.dynamic_ports import DynamicPorts, PortMappings

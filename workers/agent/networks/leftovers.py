@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 from swarmd import api
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.errors import SwarmError
 from swarmd.state import cache_files, mirror
 from swarmd.state.state_dir import StateDir

@@ -7,8 +7,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.protos.discovery_pb2 import FollowResponse, LocalRouting
-from swarmd.clock import Clock
-from swarmd.concurrency import Watched
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Watched
 from swarmd.state import cache_files
 from swarmd.state.state_dir import StateDir
 from workers.agent.networks.discovery import Discovery

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Iterator
 from ipaddress import IPv4Interface
 
-from swarmd.system import sample_node as sample
+from swarmd.features import sample_node as sample
 from workers.agent.networks.ingress import ipv6_proxy, virtual_ips
 from workers.agent.networks.ingress import ruleset as mesh
 from workers.agent.networks.ingress.plan import Attachment, Peer, Plan, PublishedPort

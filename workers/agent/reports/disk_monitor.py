@@ -7,12 +7,12 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.clock import Clock
-from swarmd.concurrency import sleep_aligned
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import sleep_aligned
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
-from swarmd.system.disk_space import DiskSpace
 from swarmd.system.disks import write_error
+from swarmd.system.files.disk_space import DiskSpace
 from workers.agent.common.problems import Problems
 
 CHECK_SECONDS: Final = 10.0

@@ -7,8 +7,8 @@ import time
 from collections.abc import AsyncIterator
 from typing import Final
 
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
 from swarmd.ipc.messages import Status
 from swarmd.ipc.parent_link import ParentLink
 from workers.agent.agent import Agent

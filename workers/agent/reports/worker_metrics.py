@@ -5,7 +5,7 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack
 from typing import Final
 
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.errors import CannotBootError
 from swarmd.security.identity import MANAGER
 from workers.agent.tasks.task_set import TaskSet

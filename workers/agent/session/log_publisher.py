@@ -16,11 +16,11 @@ from grpc import aio
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.logbroker_pb2_grpc import LogBrokerStub
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import run_in_task
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import run_in_task
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError, UnavailableError, UnimplementedError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.errors import from_rpc_error
 from workers.agent.executors.errors import GoneError, RejectedError
 from workers.agent.session.session import first_error

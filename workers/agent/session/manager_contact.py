@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 
 STARTUP_GRACE_SECONDS: Final = 5.0
 _RECONNECT_GRACE_SECONDS: Final = 1.0

@@ -7,8 +7,8 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api.scheduling import node_problems
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
 from workers.agent.common.problems import Problems
 from workers.agent.session.description import DescriptionChangedError
 

@@ -11,9 +11,10 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -22,7 +23,6 @@ from swarmd.errors import (
     SwarmError,
     UnauthenticatedError,
 )
-from swarmd.logs import fields, get_logger
 from workers.common.reconcile import Failures
 
 log = get_logger(__name__)

@@ -16,10 +16,10 @@ from grpc import aio
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherStub
-from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import time_limit
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import FailedPreconditionError, SwarmError, UnavailableError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.errors import from_rpc_error
 from workers.agent.session.assignments import continues
 from workers.agent.session.reporter import Reporter, Update

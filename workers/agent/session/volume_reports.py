@@ -5,8 +5,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from random import Random
 from typing import Final, NoReturn
 
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
 from swarmd.errors import InvalidArgumentError, NotFoundError, SwarmError, UnauthenticatedError
 from workers.common.reconcile import Failures
 

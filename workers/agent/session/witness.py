@@ -9,10 +9,10 @@ from grpc import aio
 from swarmd.api.networking import addresses
 from swarmd.api.protos.node_loss_pb2 import FollowProbesRequest, ReportProbesRequest
 from swarmd.api.protos.node_loss_pb2_grpc import NodeLossStub
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.errors import UnimplementedError
 from swarmd.rpc.errors import from_rpc_error
-from swarmd.system.ping import Pinger
+from swarmd.system.network.ping import Pinger
 from workers.common.reconcile import Failures
 
 _PROBES: Final = 4

@@ -8,7 +8,7 @@ import os
 import subprocess
 from typing import Final
 
-from swarmd.system import namespaces
+from swarmd.system.sandbox import namespaces
 
 _SETUP_SECONDS: Final = 20.0
 

@@ -13,8 +13,8 @@ import signal
 from collections.abc import Callable
 from typing import NoReturn
 
-from swarmd.system import namespaces
 from swarmd.system.libc import LIBC, check, closerange
+from swarmd.system.sandbox import namespaces
 
 
 def fork_into_new(fork: Callable[[], int], init_pipe: int) -> int:

@@ -10,10 +10,11 @@ import stat
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple, Self
 
-from swarmd.system import landlock, mounts, namespaces, process_rights
 from swarmd.system.libc import closerange, kill_on_parent_exit
-from swarmd.system.mount_plan import PathRule, RuleKind
-from swarmd.system.process_rights import ChildError
+from swarmd.system.processes import process_rights
+from swarmd.system.processes.process_rights import ChildError
+from swarmd.system.sandbox import landlock, mounts, namespaces
+from swarmd.system.sandbox.mount_plan import PathRule, RuleKind
 from workers.agent.spawn import network_namespace, pid_namespace
 from workers.agent.spawn.execute import explain
 

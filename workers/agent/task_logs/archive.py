@@ -17,10 +17,10 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.api.runtime import task_logs
 from swarmd.api.scheduling.engines import EngineKind, engine_of
-from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import time_limit
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.state.task_dirs import on_disk
 from swarmd.system.trees import remove_tree

@@ -15,7 +15,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Final
 
-from swarmd.logs import fields, get_logger
+from swarmd.common.logs import fields, get_logger
 from swarmd.state.state_dir import PRIVATE_DIR, replace_file
 from swarmd.system.trees import remove_tree
 from workers.agent.executors.supervisor import line_times, log_files

@@ -13,7 +13,7 @@ from swarmd.api import tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
-from swarmd.system.boot_ids import boot_time, kernel_boot_id, process_identity
+from swarmd.system.processes.boot_ids import boot_time, kernel_boot_id, process_identity
 
 _PREFIX: Final = "boot "
 

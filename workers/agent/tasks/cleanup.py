@@ -5,8 +5,8 @@ import contextlib
 from collections.abc import Callable, Collection
 from typing import Final
 
-from swarmd.clock import Clock
-from swarmd.concurrency import Changes, wait_event
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Changes, wait_event
 from swarmd.state.dns_clients import remove_stale_links
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import HoldsSockets

@@ -7,8 +7,8 @@ from typing import Final
 from swarmd import api
 from swarmd.api import defaults, times
 from swarmd.api.conditions import TaskCondition
-from swarmd.concurrency import time_limit
-from swarmd.logs import get_logger
+from swarmd.common.concurrency import time_limit
+from swarmd.common.logs import get_logger
 from workers.agent.executors import Controller, PublishesPorts, RecordsExit, RunsCommands
 from workers.agent.executors.errors import ExecutorError, TemporaryError, killed_message
 from workers.agent.tasks.task_record import TaskRecord

@@ -16,16 +16,16 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.supervisor_programs import Rank
 from swarmd.api.task_labels import TaskLabel
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import ExitStatus, FailedPreconditionError, UnavailableError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.node_calls import NodeStream
 from swarmd.state.stack_gates import Gate, Phase
 from swarmd.state.stack_units import StackUnit, is_blocked
 from swarmd.state.state_dir import StateDir
+from swarmd.system.service_managers.units import show_unit, systemctl
 from swarmd.system.trees import remove_tree
-from swarmd.system.units import show_unit, systemctl
 from workers.agent.executors.errors import NotReadyError
 from workers.agent.tasks.task_manager import TaskManager
 from workers.common.reconcile import report_problem

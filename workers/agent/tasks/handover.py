@@ -15,8 +15,8 @@ from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.networking.sockets import Address
 from swarmd.api.settings import options
-from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import time_limit
 from workers.agent.executors import health
 from workers.agent.executors.errors import GoneError, RejectedError, TemporaryError
 from workers.agent.executors.health import HealthCheck, Processes, Result

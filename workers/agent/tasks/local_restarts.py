@@ -28,8 +28,8 @@ from swarmd.api.lifecycle.dependencies import Condition, describe_unmet
 from swarmd.api.replicas import failures as task_failures
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
-from swarmd.clock import Clock
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from workers.agent.session.manager_contact import ManagerContact
 from workers.agent.session.reporter import Reporter
 from workers.agent.tasks import boots

@@ -8,7 +8,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.lifecycle import memory_restarts
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from workers.agent.common import usage
 
 SAMPLE_SECONDS: Final = 5.0

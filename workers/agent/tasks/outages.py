@@ -16,9 +16,9 @@ from typing import Final, NamedTuple, Self
 from swarmd import api
 from swarmd.api import conditions, tasks, times
 from swarmd.api.conditions import StopReason, TaskCondition
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.networks.host import CacheFile
 from workers.agent.tasks.boots import Boot

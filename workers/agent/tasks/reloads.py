@@ -8,8 +8,8 @@ from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import reloads
 from swarmd.api.settings import options
-from swarmd.clock import Clock
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from workers.agent.executors import Controller, Reloadable, RunsCommands
 from workers.agent.executors.errors import ExecutorError, RejectedError, TemporaryError
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from swarmd.api import conditions
 from swarmd.api.replicas import traits
 from swarmd.api.settings import options
-from swarmd.logs import fields, get_logger
+from swarmd.common.logs import fields, get_logger
 from swarmd.state.state_dir import remove_file, replace_file
 from workers.agent.tasks.task_manager import TaskManager
 from workers.agent.tasks.task_set import TaskSet

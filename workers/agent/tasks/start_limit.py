@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import AsyncIterator
 from weakref import WeakValueDictionary
 
-from swarmd.clock import Clock
-from swarmd.concurrency import background
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import background
 from workers.agent.tasks.task_steps import Call
 
 

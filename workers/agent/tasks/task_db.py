@@ -18,7 +18,7 @@ from typing import Final, Self, TypeVar
 
 from swarmd import api
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.state import task_file
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_file import Changes, Record, Row, TaskFile

@@ -17,10 +17,10 @@ from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.task_labels import TaskLabel
-from swarmd.clock import Clock
-from swarmd.concurrency import Changes, wait_event
-from swarmd.csi.driver import Drivers
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Changes, wait_event
+from swarmd.common.logs import fields, get_logger
+from swarmd.features.csi.driver import Drivers
 from swarmd.state.task_dirs import TaskDirs
 from swarmd.state.task_file import Record
 from workers.agent.artifacts.cache import ArtifactCache

@@ -18,9 +18,9 @@ from swarmd.api.lifecycle.health_checks import Request
 from swarmd.api.networking.private_networks import shares_host_network
 from swarmd.api.settings import options
 from swarmd.api.settings.option_types import HealthAction
-from swarmd.clock import Clock
-from swarmd.concurrency import background, first_of
-from swarmd.logs import get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import background, first_of
+from swarmd.common.logs import get_logger
 from workers.agent.executors import Controller, Monitored, RunsBuild, RunsChecks, health
 from workers.agent.executors.errors import AlreadyStartedError, ExitError
 from workers.agent.executors.health import Health, HealthState, Updates

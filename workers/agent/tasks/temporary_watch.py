@@ -9,10 +9,10 @@ from typing import Final
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.settings import options
-from swarmd.clock import Clock
-from swarmd.concurrency import sleep_aligned
-from swarmd.system.private_tmpfs import Finder, Space, Tmpfs
-from swarmd.system.task_usage import UsageReader
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import sleep_aligned
+from swarmd.features.task_usage import UsageReader
+from swarmd.system.sandbox.private_tmpfs import Finder, Space, Tmpfs
 
 SAMPLE_SECONDS: Final = 10.0
 _PATHS: Final = ("/tmp", "/var/tmp", "/dev/shm")

@@ -6,7 +6,7 @@ from random import Random
 from typing import Final, NoReturn
 
 from swarmd import api
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.errors import CorruptStateError, UnauthenticatedError, UnavailableError
 from swarmd.ipc.messages import Failed, Status
 from swarmd.ipc.parent_link import ParentLink

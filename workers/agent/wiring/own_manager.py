@@ -10,10 +10,10 @@ from swarmd.api.protos.artifacts_pb2 import SpaceRequest
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactsStub
 from swarmd.api.protos.local_store_pb2 import GetOwnPayloadsRequest
 from swarmd.api.protos.local_store_pb2_grpc import LocalStoreStub
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import dial_control
 from swarmd.rpc.errors import from_rpc_error
 from workers.agent.common.reclaimer import Shortage

@@ -14,8 +14,8 @@ from swarmd import api
 from swarmd.api.protos.artifacts_pb2 import SpaceRequest
 from swarmd.api.scheduling import pairs
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.clock import Clock
-from swarmd.csi.driver import Drivers
+from swarmd.common.clock import Clock
+from swarmd.features.csi.driver import Drivers
 from swarmd.ipc.messages import (
     DnsProblem,
     Down,
@@ -31,8 +31,8 @@ from swarmd.rpc.node_calls import NodeStream, decode
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
-from swarmd.system import process_exits
-from swarmd.system.disk_space import Room
+from swarmd.system.files.disk_space import Room
+from swarmd.system.processes import process_exits
 from workers.agent.agent import Agent
 from workers.agent.artifacts.cache import ArtifactCache
 from workers.agent.artifacts.links import CurrentLinks

@@ -11,9 +11,9 @@ import socket
 from collections.abc import Callable
 from typing import Final, NoReturn
 
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_readable
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_readable
+from swarmd.common.logs import fields, get_logger
 from swarmd.system.commands import CommandError, run_async
 from workers.common.nftables import tables
 from workers.common.nftables.netlink import (

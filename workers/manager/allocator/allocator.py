@@ -10,10 +10,10 @@ from swarmd import api
 from swarmd.api import networks as api_networks
 from swarmd.api import tasks
 from swarmd.api.times import timestamp
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
+from swarmd.common.ids import new_id
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import NameConflictError, SwarmError
-from swarmd.ids import new_id
-from swarmd.logs import fields, get_logger
 from swarmd.store import (
     Committed,
     Created,

@@ -13,8 +13,8 @@ from swarmd.api.protos.settings_pb2 import (
 from swarmd.api.protos.settings_pb2_grpc import SettingsServicer
 from swarmd.api.settings import cluster_settings
 from swarmd.api.settings.cluster_settings import DEFINITIONS, ClusterSettings, Definition
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import FailedPreconditionError
-from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Store, WriteTx
 
 log = get_logger(__name__)

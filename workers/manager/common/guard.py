@@ -16,7 +16,7 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Final, NoReturn, TypeVar
 
-from swarmd.concurrency import OwnedTasks
+from swarmd.common.concurrency import OwnedTasks
 from swarmd.errors import InvalidArgumentError, SwarmError, TooLargeError
 from swarmd.store import Select, Store, Watcher, WriteTx
 from swarmd.store.faults import SHOWN_SECONDS

@@ -16,8 +16,8 @@ from typing import Any, Final
 
 from sortedcontainers import SortedList
 
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
 from swarmd.errors import SwarmError
 from swarmd.store import AnyChange, Committed, Event, Select, Store, Watcher, WriteTx
 from workers.manager.common.guard import Guard, SkippedError, is_fault

@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterable
 from random import Random
 from typing import Final
 
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import ResourceExhaustedError, TooLargeError, UnavailableError
-from swarmd.logs import fields, get_logger
 from workers.manager.common.ipam.address_pool import NoAddressError
 
 log = get_logger(__name__)

@@ -1,6 +1,7 @@
 """Config handlers. Unlike secret data, config data is included in responses."""
 
-from swarmd import api, ids
+from swarmd import api
+from swarmd.common import ids
 from swarmd.errors import (
     AlreadyExistsError,
     InvalidArgumentError,

@@ -5,7 +5,7 @@ from random import Random
 from typing import Any, Protocol
 
 from swarmd import api
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.errors import InvalidArgumentError, Status, SwarmError
 from swarmd.store import Store
 

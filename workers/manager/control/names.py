@@ -4,8 +4,8 @@ import re
 from typing import Final
 
 from swarmd import api
+from swarmd.common.text import NAME
 from swarmd.errors import InvalidArgumentError
-from swarmd.text import NAME
 
 _MAX_DNS_LABEL_LENGTH: Final = 63
 _MAX_FILE_NAME_LENGTH: Final = 64

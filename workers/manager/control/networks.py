@@ -11,7 +11,7 @@ import re
 from collections.abc import Collection, Sequence
 from typing import Any, Final
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api.networking import addresses
 from swarmd.api.networks import (
     NODES,
@@ -24,6 +24,7 @@ from swarmd.api.networks import (
     is_predefined,
     spans_nodes,
 )
+from swarmd.common import ids
 from swarmd.errors import (
     AlreadyExistsError,
     FailedPreconditionError,

@@ -6,9 +6,10 @@ The preview therefore passes or fails exactly the checks that the deployment doe
 from random import Random
 from typing import NoReturn
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.api.protos.revisions_pb2 import GetPreviewRequest, GetPreviewResponse, RevisionNote
+from swarmd.common import ids
 from swarmd.errors import InvalidArgumentError, SwarmError
 from swarmd.store import Store, WriteTx, by
 from workers.manager.common.history.stack_history import stack_of

@@ -3,14 +3,15 @@
 from dataclasses import asdict
 from random import Random
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.api.protos.revisions_pb2_grpc import ReleasesServicer
 from swarmd.api.releases import deployments, rollbacks
 from swarmd.api.settings import kinds
-from swarmd.clock import Clock
+from swarmd.common import ids
+from swarmd.common.clock import Clock
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import ReadTx, Store, WriteTx
 from workers.manager.common.history import (

@@ -1,8 +1,9 @@
 """Secret handlers. Secret data is redacted from every response."""
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api.releases import payload_versions
 from swarmd.api.releases.payloads import DRIVER_ERROR
+from swarmd.common import ids
 from swarmd.errors import (
     AlreadyExistsError,
     InvalidArgumentError,

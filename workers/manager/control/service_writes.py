@@ -5,7 +5,7 @@ from collections import defaultdict
 from random import Random
 from typing import Final
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import services, times
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import moves, stopping, switching
@@ -14,6 +14,7 @@ from swarmd.api.protos.revisions_pb2 import RevisionNote, StartCanaryRequest
 from swarmd.api.releases import _builds, canaries, revisions, rollbacks
 from swarmd.api.runtime import confinement, replica_data
 from swarmd.api.settings import options
+from swarmd.common import ids
 from swarmd.errors import (
     AlreadyExistsError,
     FailedPreconditionError,

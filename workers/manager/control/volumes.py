@@ -2,7 +2,8 @@
 
 from typing import Final
 
-from swarmd import api, ids
+from swarmd import api
+from swarmd.common import ids
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.control import filters

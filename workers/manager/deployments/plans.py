@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Final
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import labels, services, supervisor_programs, times
 from swarmd.api.lifecycle import dependencies, manual_changes, stopping, switching
 from swarmd.api.networking import domains
@@ -21,6 +21,7 @@ from swarmd.api.protos.deployments_pb2 import (
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
 from swarmd.api.releases import canaries, deployments, payload_versions
 from swarmd.api.runtime import replica_data
+from swarmd.common import ids
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.history import (

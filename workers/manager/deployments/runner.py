@@ -11,9 +11,9 @@ from swarmd.api import times
 from swarmd.api.display import unclean_stops
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import deployments
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import Status, SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.store import AnyChange, Select, Store, Updated, WriteTx
 from workers.manager.common.loop import MonotonicLoop
 from workers.manager.common.write_retry import is_store_failure

@@ -17,7 +17,7 @@ from swarmd.api.protos.deployments_pb2_grpc import DeploymentsServicer
 from swarmd.api.releases import deployments
 from swarmd.api.releases.verdicts import Verdict
 from swarmd.api.settings import kinds
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.errors import (
     FailedPreconditionError,
     InvalidArgumentError,

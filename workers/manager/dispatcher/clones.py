@@ -12,12 +12,13 @@ from collections.abc import AsyncIterator, Callable
 from random import Random
 from typing import Final
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api.conditions import NodeCondition
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.common import ids
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import PermissionDeniedError
-from swarmd.logs import fields, get_logger
 from workers.manager.dispatcher.sessions import Sessions
 
 log = get_logger(__name__)

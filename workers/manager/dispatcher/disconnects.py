@@ -10,7 +10,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, nodes, services, tasks
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.store import ReadTx, Store, by
 from workers.manager.dispatcher.heartbeats import Deadlines
 from workers.manager.dispatcher.sessions import Feed, Feeds, Sessions

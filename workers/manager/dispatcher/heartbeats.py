@@ -7,8 +7,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
 from workers.manager.dispatcher.serving_clock import ServingClock
 
 DEFAULT_PERIOD_SECONDS: Final = 5.0

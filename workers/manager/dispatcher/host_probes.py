@@ -27,10 +27,10 @@ from swarmd.api.lifecycle import node_loss
 from swarmd.api.networking import addresses
 from swarmd.api.protos.node_loss_pb2 import FollowProbesResponse, ReportProbesRequest
 from swarmd.api.settings import kinds
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.rpc.sockets import split_host_port
 from swarmd.store import Committed, Select, Store, Watcher, get_cluster
-from swarmd.system.ping import Pinger
+from swarmd.system.network.ping import Pinger
 from workers.manager.dispatcher import heartbeats
 from workers.manager.dispatcher.sessions import Feeds, Sessions
 

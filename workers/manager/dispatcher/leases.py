@@ -19,9 +19,9 @@ from swarmd.api import tasks, times
 from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.node_loss_pb2 import Lease, RenewLeasesRequest, RenewLeasesResponse
 from swarmd.api.task_labels import TaskLabel
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import FailedPreconditionError, NotLeaderError, SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, ReadTx, Select, Store, Watcher, WriteTx
 from workers.manager.common import slots
 from workers.manager.dispatcher.heartbeats import Deadlines

@@ -15,9 +15,9 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.node_loss_pb2 import Pause
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import FailedPreconditionError, SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Store, WriteTx, get_cluster
 from workers.manager.common import cluster_settings
 from workers.manager.dispatcher.sessions import Sessions

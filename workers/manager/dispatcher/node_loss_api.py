@@ -14,7 +14,7 @@ from swarmd.api.protos.node_loss_pb2 import (
     ResumeReschedulingResponse,
 )
 from swarmd.api.protos.node_loss_pb2_grpc import NodeLossServicer
-from swarmd.logs import get_logger
+from swarmd.common.logs import get_logger
 from swarmd.rpc.authorize import get_caller
 from swarmd.store import Store
 from workers.manager.dispatcher import mass_failure

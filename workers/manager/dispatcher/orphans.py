@@ -4,8 +4,8 @@ from collections.abc import Callable
 from typing import Final
 
 from swarmd import api
-from swarmd.clock import Clock
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.store import Store, WriteTx, by
 from workers.manager.common.write_retry import is_store_failure
 from workers.manager.dispatcher.heartbeats import Deadlines

@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 
 from swarmd import api
 from swarmd.api import networks, times
-from swarmd.logs import fields, get_logger
+from swarmd.common.logs import fields, get_logger
 
 log = get_logger(__name__)
 

@@ -12,9 +12,9 @@ from swarmd.api.conditions import NodeCondition
 from swarmd.api.lifecycle import shutdown
 from swarmd.api.protos import dispatcher_pb2_grpc
 from swarmd.api.scheduling import vitals
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import PermissionDeniedError, Status, SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.authorize import get_caller
 from swarmd.rpc.sockets import split_host_port
 from swarmd.store import (

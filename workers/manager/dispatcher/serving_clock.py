@@ -8,8 +8,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from swarmd.clock import Clock
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 
 POLL_SECONDS: Final = 0.5
 MAX_DELAY_SECONDS: Final = 0.5  # shorter delays are normal on a busy host

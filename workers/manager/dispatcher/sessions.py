@@ -7,10 +7,10 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
-from swarmd import ids
 from swarmd.api.lifecycle.shutdown import Phase
 from swarmd.api.scheduling.vitals import Vitals
-from swarmd.clock import Clock
+from swarmd.common import ids
+from swarmd.common.clock import Clock
 from swarmd.errors import Status, SwarmError, UnavailableError
 from workers.manager.dispatcher.heartbeats import DEFAULT_PERIOD_SECONDS
 

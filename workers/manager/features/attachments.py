@@ -7,10 +7,11 @@ assigns its address, and the node deletes it when the container detaches.
 from random import Random
 from typing import Any, Final
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import networks, times
 from swarmd.api.protos import resource_pb2_grpc
-from swarmd.clock import Clock
+from swarmd.common import ids
+from swarmd.common.clock import Clock
 from swarmd.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
 from swarmd.rpc.authorize import get_caller
 from swarmd.store import ReadTx, Store, WriteTx, by

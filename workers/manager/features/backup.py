@@ -7,9 +7,9 @@ from typing import Any
 from swarmd.api.protos.backup_pb2 import BackupPart, TakeBackupRequest
 from swarmd.api.protos.backup_pb2_grpc import BackupServicer
 from swarmd.api.protos.condition_pb2 import LastBackup
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import NotLeaderError, SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.authorize import get_caller
 from swarmd.store import Store, WriteTx, backup, get_cluster
 from workers.manager.features.artifacts.retention import find_uploads

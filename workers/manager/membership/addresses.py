@@ -10,10 +10,10 @@ import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
-from swarmd.clock import Clock
-from swarmd.concurrency import sleep_aligned, time_limit
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import sleep_aligned, time_limit
+from swarmd.common.logs import fields, get_logger
 from swarmd.config import NodeConfig
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.sockets import (
     WILDCARD_HOSTS,
     default_route_host,

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.clock import Clock
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.state.state_dir import fsync_path
 from swarmd.store import Select, Store, Watcher
 

@@ -9,10 +9,10 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.store import Store, WriteTx, get_cluster
 
 log = get_logger(__name__)

@@ -4,9 +4,9 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from swarmd.concurrency import run_in_task
+from swarmd.common.concurrency import run_in_task
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.store import Store
 from workers.manager.common.guard import supervise
 

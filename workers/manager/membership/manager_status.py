@@ -5,10 +5,10 @@ from functools import partial
 from typing import Final
 
 from swarmd import api
-from swarmd.clock import Clock
-from swarmd.concurrency import sleep_aligned
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import sleep_aligned
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Store, WriteTx, by
 from workers.manager.membership.ca.external import LoadCertificates
 from workers.manager.membership.lag import Lag

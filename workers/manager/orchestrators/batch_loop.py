@@ -11,7 +11,7 @@ from itertools import islice
 from random import Random
 from typing import Final
 
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.store import Store
 from workers.manager.common.loop import Change, Loop
 

@@ -13,8 +13,8 @@ from swarmd import api
 from swarmd.api import labels, tasks
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
-from swarmd.clock import Clock
-from swarmd.concurrency import iter_cooperatively
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, Created, ReadTx, Select, Store, Updated, WriteTx, by
 from workers.manager.common.loop import Loop
 

@@ -2,9 +2,10 @@
 
 from random import Random
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.api.task_labels import TaskLabel
+from swarmd.common import ids
 from swarmd.store import WriteTx, get_cluster
 from workers.manager.common import slots
 from workers.manager.orchestrators import last_runs, new_task

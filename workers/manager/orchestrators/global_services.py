@@ -5,15 +5,16 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.lifecycle.moves import find_pair
 from swarmd.api.releases import canaries
 from swarmd.api.scheduling import pairs
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
-from swarmd.clock import Clock
-from swarmd.concurrency import iter_cooperatively
+from swarmd.common import ids
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import iter_cooperatively
 from swarmd.store import (
     AnyChange,
     Deleted,

@@ -10,9 +10,10 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.api.jobs import runs
+from swarmd.common import ids
 from swarmd.store import (
     AnyChange,
     ReadTx,

@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.api import nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.node_loss_pb2 import Pause
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.store import AnyChange, Deleted, Select, Store, Updated, by
 from workers.manager.common.loop import MonotonicLoop
 from workers.manager.common.placement import loss_policy

@@ -3,7 +3,7 @@
 import asyncio
 from random import Random
 
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.store import Store
 from workers.manager.common.guard import supervise
 from workers.manager.common.loop import Loop

@@ -11,7 +11,7 @@ from swarmd.api.jobs import runs
 from swarmd.api.replicas import traits
 from swarmd.api.runtime import replica_data
 from swarmd.api.settings import kinds, options
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.store import AnyChange, Deleted, Select, Store, Updated, WriteTx, by
 from workers.manager.common.loop import Change, Loop
 from workers.manager.common.placement import affinity, data_homes

@@ -17,11 +17,11 @@ from swarmd.api import defaults, services, tasks
 from swarmd.api.jobs import runs
 from swarmd.api.networking import endpoints
 from swarmd.api.task_labels import TaskLabel
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import iter_cooperatively, wait_event
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import iter_cooperatively, wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.store import (
     Created,
     Deleted,

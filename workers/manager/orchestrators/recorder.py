@@ -14,8 +14,8 @@ from swarmd.api.replicas import failures, releases
 from swarmd.api.replicas._proof import seconds_to_proof
 from swarmd.api.replicas.state import PROBLEMS, State
 from swarmd.api.replicas.summary import Summary
-from swarmd.clock import Clock
-from swarmd.concurrency import iter_cooperatively
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, ReadTx, Select, Store, Updated, by
 from workers.manager.common.facts import facts_of
 from workers.manager.common.history import builds, records, service_history

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.concurrency import iter_cooperatively
+from swarmd.common.concurrency import iter_cooperatively
 from swarmd.store import ReadTx
 from workers.manager.common.placement import causes
 

@@ -10,7 +10,7 @@ from swarmd import api
 from swarmd.api import defaults, nodes, tasks
 from swarmd.api.lifecycle.moves import Reason
 from swarmd.api.task_labels import TaskLabel
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import AnyChange, Select, Store, Updated, WriteTx
 from workers.manager.common.loop import Change, Loop

@@ -5,13 +5,14 @@ from functools import partial
 from random import Random
 from typing import Any, NamedTuple
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.runtime import images
-from swarmd.clock import Clock
-from swarmd.concurrency import iter_cooperatively
-from swarmd.logs import fields, get_logger
+from swarmd.common import ids
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import iter_cooperatively
+from swarmd.common.logs import fields, get_logger
 from swarmd.store import (
     AnyChange,
     Deleted,

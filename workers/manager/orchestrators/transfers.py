@@ -15,7 +15,7 @@ from swarmd.api import networks, nodes, services, tasks
 from swarmd.api.jobs import runs
 from swarmd.api.scheduling import pairs
 from swarmd.api.task_labels import TaskLabel
-from swarmd.concurrency import iter_cooperatively
+from swarmd.common.concurrency import iter_cooperatively
 from swarmd.store import AnyChange, Deleted, ReadTx, Select, Updated, WriteTx, by
 from workers.manager.common import slots
 from workers.manager.common.loop import Change, Loop

@@ -18,9 +18,9 @@ from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.api.releases import canaries
 from swarmd.api.replicas import overlap, traits
 from swarmd.api.task_labels import TaskLabel
-from swarmd.clock import Clock
-from swarmd.concurrency import iter_cooperatively
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import iter_cooperatively
+from swarmd.common.logs import fields, get_logger
 from swarmd.store import AnyChange, ReadTx, Select, Store, Updated, WriteTx, by
 from workers.manager.common import slots
 from workers.manager.common.guard import SkippedError

@@ -9,9 +9,9 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.programs_pb2 import OutputLine
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
+from swarmd.common.text import strip_colors
 from swarmd.errors import SwarmError
-from swarmd.text import strip_colors
 
 SubscribeLogs = Callable[
     [api.SubscribeLogsRequest, Any], AsyncGenerator[api.SubscribeLogsMessage, None]

@@ -12,8 +12,8 @@ from swarmd.api.protos.states_pb2_grpc import StatesServicer
 from swarmd.api.replicas import messages
 from swarmd.api.replicas.slots import Facts
 from swarmd.api.replicas.summary import Summary
-from swarmd.clock import Clock
-from swarmd.concurrency import iter_cooperatively
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import iter_cooperatively
 from swarmd.store import ReadTx, Store
 from workers.manager.common.facts import facts_of
 from workers.manager.common.guard import Guard

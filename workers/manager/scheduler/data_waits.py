@@ -3,7 +3,7 @@
 from swarmd import api
 from swarmd.api import nodes, times
 from swarmd.api.conditions import TaskCondition
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.store import ReadTx
 from workers.manager.common.placement import hosts, local_data
 

@@ -8,7 +8,7 @@ from swarmd.api import labels, supervisor_programs, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.scheduling import pairs
 from swarmd.store import ReadTx, get_cluster
-from swarmd.system import endpoint_variables
+from swarmd.system.service_managers import endpoint_variables
 
 _MAX_HOSTNAMES: Final = 1_000
 

@@ -14,10 +14,10 @@ from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.runtime import replica_data
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
-from swarmd.clock import Clock
-from swarmd.concurrency import iter_cooperatively
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import iter_cooperatively
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, Watcher, by
 from swarmd.store.events import AnyChange
 from workers.manager.common.guard import Guard

@@ -7,8 +7,8 @@ elsewhere and passed in.
 from collections.abc import Sequence
 from random import Random
 
-from swarmd.clock import Clock
-from swarmd.csi.driver import Drivers
+from swarmd.common.clock import Clock
+from swarmd.features.csi.driver import Drivers
 from swarmd.store import Store
 from workers.manager.allocator.allocator import Allocator
 from workers.manager.common.ipam.address_pool import AddressPool

@@ -6,10 +6,10 @@ from contextlib import AsyncExitStack
 from functools import partial
 from random import Random
 
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.config import NodeConfig
 from swarmd.ipc.messages import CertificateRenewed, UnlockKey, Up
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.server import make_server
 from swarmd.security import unlock_key

@@ -5,7 +5,7 @@ from functools import partial
 from random import Random
 
 from swarmd.api.runtime import exec_requests
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.security.identity import UnixAccount
 from swarmd.store import Store
 from workers.manager.common.cluster_settings import SettingsApi

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from swarmd.api.protos.node_calls_pb2 import CallFrame
-from swarmd.concurrency import OwnedTasks, first_of
+from swarmd.common.concurrency import OwnedTasks, first_of
 from swarmd.errors import Status, SwarmError
 from swarmd.rpc.node_calls import NodeStream
 from workers.agent.calls.data import DataHandler

@@ -6,7 +6,7 @@ from enum import StrEnum
 from random import Random
 from typing import Final
 
-from swarmd.concurrency import Watched
+from swarmd.common.concurrency import Watched
 
 _SECONDS: Final = 0.002
 _SLOW_SECONDS: Final = 0.5

@@ -7,8 +7,8 @@ from ipaddress import IPv4Network
 from random import Random
 from typing import Any, NoReturn
 
-from swarmd.clock import Clock
-from swarmd.concurrency import Changes
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Changes
 from swarmd.system.commands import CommandError
 from workers.agent.networks.overlay.kernel import Kernel
 from workers.agent.networks.overlay.observed import Device, HostState

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from workers.agent.networks.host import CacheFile, NetworkHost
 from workers.agent.networks.ingress.listeners import ANY_ADDRESS, Listener
 from workers.agent.networks.ingress.plan import Attachment, Backend, Conflicts, Peer, Plan, PortKey

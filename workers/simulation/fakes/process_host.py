@@ -11,7 +11,7 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api.runtime import replica_data
 from swarmd.api.runtime.confinement import Level
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.config import NodeConfig
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs

@@ -12,8 +12,8 @@ from random import Random
 from typing import Any, Final
 
 import swarmd
-from swarmd.clock import Clock
-from swarmd.concurrency import OwnedTasks, time_limit
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import OwnedTasks, time_limit
 from workers.agent.executors.supervisor import rpc
 from workers.agent.executors.supervisor.link import Notifications
 from workers.agent.executors.supervisor.messages import (

@@ -13,7 +13,7 @@ from contextvars import ContextVar
 from random import Random
 from typing import Any, Final
 
-from swarmd.concurrency import OwnedTasks
+from swarmd.common.concurrency import OwnedTasks
 
 _CALL_SECONDS: Final = 0.001
 _Job = tuple[Callable[[], Any], asyncio.Future[Any]]

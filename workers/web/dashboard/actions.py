@@ -5,10 +5,11 @@ from functools import partial
 from random import SystemRandom
 from typing import Any, Final
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.api.protos.deployments_pb2_grpc import DeploymentsStub
+from swarmd.common import ids
 from swarmd.rpc import service_restarts
 from swarmd.rpc.lists import if_supported
 from swarmd.rpc.updates import update_object

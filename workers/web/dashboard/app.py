@@ -15,8 +15,8 @@ from weakref import WeakValueDictionary
 
 from grpc import StatusCode, aio
 
-from swarmd import logs
 from swarmd.api.protos.access_pb2 import Grant
+from swarmd.common import logs
 from swarmd.errors import NotFoundError, SwarmError
 from swarmd.security.identity import UnixAccount
 from workers.web import users

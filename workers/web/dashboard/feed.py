@@ -8,14 +8,15 @@ from typing import Any, Final
 
 from grpc import aio
 
-from swarmd import api, logs
+from swarmd import api
 from swarmd.api.enums import ANY_ACTION
 from swarmd.api.protos.condition_pb2 import GetConditionRequest, GetConditionResponse
 from swarmd.api.protos.condition_pb2_grpc import ConditionStub
 from swarmd.api.protos.journal_pb2 import WatchJournalRequest
 from swarmd.api.protos.journal_pb2_grpc import JournalStub
 from swarmd.api.protos.states_pb2 import ListStatesRequest, ServiceState
-from swarmd.concurrency import Changes, OwnedTasks, first_of
+from swarmd.common import logs
+from swarmd.common.concurrency import Changes, OwnedTasks, first_of
 from swarmd.errors import SwarmError
 from swarmd.rpc.lists import get_status_name, if_supported
 from swarmd.rpc.states import read_states

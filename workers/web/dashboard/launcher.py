@@ -5,7 +5,7 @@ import socket
 from collections.abc import Sequence
 from typing import Final
 
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from workers.web.dashboard.links import Links, Permissions
 from workers.web.host import Host
 from workers.web.http.messages import (

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from workers.web.http.messages import HttpError
 
 LINK_SECONDS: Final = 300.0

@@ -5,13 +5,14 @@ from functools import partial
 from random import SystemRandom
 from typing import Any
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.protos.deployments_pb2_grpc import DeploymentsStub
 from swarmd.api.protos.revisions_pb2 import ListStackRevisionsRequest
 from swarmd.api.protos.revisions_pb2_grpc import ReleasesStub
 from swarmd.api.releases import spec_diff
 from swarmd.api.releases.rollbacks import Target
+from swarmd.common import ids
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc import rollbacks
 from workers.web.cluster import Cluster

@@ -15,7 +15,7 @@ from swarmd.api.protos.condition_pb2 import GetConditionResponse, NodeCondition
 from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.replicas.state import SEVERITY, State
 from swarmd.api.scheduling import node_problems
-from swarmd.docker_json.enums import AVAILABILITIES, NODE_STATES
+from swarmd.features.docker_json.enums import AVAILABILITIES, NODE_STATES
 
 View = dict[str, Any]
 _MAX_PROBLEMS: Final = 20

@@ -8,7 +8,8 @@ from dataclasses import replace
 from typing import Any, Final
 from urllib.parse import parse_qs
 
-from swarmd import __version__, logs
+from swarmd import __version__
+from swarmd.common import logs
 from swarmd.errors import Status, SwarmError
 from workers.common.budgets import OverBudgetError
 from workers.web.engine_api import passthrough, system

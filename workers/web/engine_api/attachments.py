@@ -15,13 +15,14 @@ from urllib.parse import quote
 
 from grpc import aio
 
-from swarmd import api, logs
+from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.protos.resource_pb2_grpc import ResourceAllocatorStub
-from swarmd.clock import SystemClock
-from swarmd.concurrency import time_limit
-from swarmd.docker_json.tables import JsonObject
+from swarmd.common import logs
+from swarmd.common.clock import SystemClock
+from swarmd.common.concurrency import time_limit
 from swarmd.errors import NotFoundError, SwarmError, UnavailableError
+from swarmd.features.docker_json.tables import JsonObject
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.state import engine_bridges
 from swarmd.state.dns_clients import DOCKER_RESOLVER, DnsClients

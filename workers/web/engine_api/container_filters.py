@@ -6,8 +6,8 @@ from typing import Final
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.lifecycle import health_checks
-from swarmd.docker_json.enums import PROTOCOLS
-from swarmd.docker_json.tables import JsonObject
+from swarmd.features.docker_json.enums import PROTOCOLS
+from swarmd.features.docker_json.tables import JsonObject
 from workers.web.engine_api import queries
 from workers.web.http.messages import HttpError
 

@@ -11,18 +11,19 @@ from typing import Any, Final
 
 from grpc import aio
 
-from swarmd import api, logs
+from swarmd import api
 from swarmd.api.enums import ANY_ACTION
-from swarmd.concurrency import OwnedTasks, cancel_and_wait, time_limit, wait_any
-from swarmd.docker_json.enums import (
+from swarmd.common import logs
+from swarmd.common.concurrency import OwnedTasks, cancel_and_wait, time_limit, wait_any
+from swarmd.errors import UnavailableError
+from swarmd.features.docker_json.enums import (
     AVAILABILITIES,
     NODE_STATES,
     REACHABILITIES,
     ROLES,
     UPDATE_STATES,
 )
-from swarmd.docker_json.tables import JsonObject
-from swarmd.errors import UnavailableError
+from swarmd.features.docker_json.tables import JsonObject
 from swarmd.ipc.messages import WORKER
 from swarmd.rpc.lists import REPLAY_HISTORY
 from workers.web.cluster import Cluster

@@ -5,8 +5,8 @@ from collections.abc import AsyncGenerator, Iterator, Mapping
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.concurrency import time_limit
-from swarmd.docker_json.tables import JsonObject
+from swarmd.common.concurrency import time_limit
+from swarmd.features.docker_json.tables import JsonObject
 from workers.web.engine_api import local_tasks, queries
 from workers.web.engine_api.host_processes import container_labels, container_name
 from workers.web.engine_api.timestamps import NANO

@@ -13,7 +13,7 @@ from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.protos.exec_pb2 import ExecOutput, ExecRequest, TerminalSize
 from swarmd.api.runtime import exec_requests
-from swarmd.concurrency import OwnedTasks, cancel_and_wait, wait_any
+from swarmd.common.concurrency import OwnedTasks, cancel_and_wait, wait_any
 from swarmd.errors import SwarmError
 from swarmd.rpc.exec_calls import RemoteCommand, start_command
 from workers.web.engine_api import passthrough, queries

@@ -24,10 +24,10 @@ from swarmd import api
 from swarmd.api import defaults, tasks, times
 from swarmd.api.protos.signals_pb2 import SignalReply, SignalRequest
 from swarmd.api.runtime import host_tasks
-from swarmd.concurrency import time_limit
-from swarmd.docker_json.field_codecs import ZERO_TIME, format_time
-from swarmd.docker_json.tables import JsonObject
+from swarmd.common.concurrency import time_limit
 from swarmd.errors import InvalidArgumentError, UnavailableError
+from swarmd.features.docker_json.field_codecs import ZERO_TIME, format_time
+from swarmd.features.docker_json.tables import JsonObject
 from swarmd.rpc.node_calls import call_node, decode
 from workers.web.engine_api import (
     container_filters,

@@ -11,9 +11,9 @@ import psutil
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.docker_json.field_codecs import ZERO_TIME, format_time
-from swarmd.docker_json.tables import JsonObject
-from swarmd.system.task_usage import Usage, UsageReader
+from swarmd.features.docker_json.field_codecs import ZERO_TIME, format_time
+from swarmd.features.docker_json.tables import JsonObject
+from swarmd.features.task_usage import Usage, UsageReader
 from workers.web.engine_api import queries
 from workers.web.engine_api.host_processes import container_name, main_process, with_engine_fallback
 from workers.web.engine_api.timestamps import NANO

@@ -10,8 +10,8 @@ import psutil
 from swarmd import __version__, api
 from swarmd.api import nodes
 from swarmd.config import NodeConfig
-from swarmd.docker_json.swarm import swarm_to_json
-from swarmd.docker_json.tables import JsonObject
+from swarmd.features.docker_json.swarm import swarm_to_json
+from swarmd.features.docker_json.tables import JsonObject
 from swarmd.rpc.sockets import source_host
 from swarmd.state import peers_file
 from swarmd.state.state_dir import StateDir

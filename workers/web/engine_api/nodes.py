@@ -3,9 +3,9 @@
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.docker_json.enums import MEMBERSHIPS, ROLES, EnumNames
-from swarmd.docker_json.nodes import NODE, read_node
-from swarmd.docker_json.tables import JsonObject, to_json
+from swarmd.features.docker_json.enums import MEMBERSHIPS, ROLES, EnumNames
+from swarmd.features.docker_json.nodes import NODE, read_node
+from swarmd.features.docker_json.tables import JsonObject, to_json
 from workers.web.engine_api import queries
 from workers.web.http.messages import HttpError, Response, json_response
 from workers.web.http.routes import Call, Route

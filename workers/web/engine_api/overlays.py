@@ -9,7 +9,7 @@ from typing import Final, Self
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.docker_json.tables import JsonObject
+from swarmd.features.docker_json.tables import JsonObject
 from swarmd.state.engine_bridges import OWNER_LABEL, bridge_name
 from workers.web.engine_api import local_tasks
 from workers.web.host import Host

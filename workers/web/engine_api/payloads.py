@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.docker_json import payloads
-from swarmd.docker_json.tables import Table, to_json
+from swarmd.features.docker_json import payloads
+from swarmd.features.docker_json.tables import Table, to_json
 from workers.web.engine_api import queries
 from workers.web.http.messages import Response, json_response
 from workers.web.http.routes import Call, Route

@@ -16,8 +16,8 @@ from swarmd.api.runtime import replica_data
 from swarmd.api.scheduling.constraints import InvalidConstraintError
 from swarmd.api.scheduling.placement_keys import find_mistakes
 from swarmd.api.settings import cluster_warnings, option_support, service_warnings
-from swarmd.docker_json.services import SERVICE, STATUS, read_service
-from swarmd.docker_json.tables import JsonObject, to_json
+from swarmd.features.docker_json.services import SERVICE, STATUS, read_service
+from swarmd.features.docker_json.tables import JsonObject, to_json
 from workers.web.cluster import Cluster
 from workers.web.engine_api import queries
 from workers.web.engine_api.adaptation import adapt, adapt_stack_process

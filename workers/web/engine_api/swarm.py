@@ -8,8 +8,8 @@ from swarmd import api
 from swarmd.api.protos.autolock_pb2 import UnlockRequest
 from swarmd.api.protos.autolock_pb2_grpc import AutolockStub
 from swarmd.api.protos.ca_pb2_grpc import CAStub
-from swarmd.docker_json.swarm import read_swarm, swarm_to_json
-from swarmd.docker_json.tables import lowercase_keys
+from swarmd.features.docker_json.swarm import read_swarm, swarm_to_json
+from swarmd.features.docker_json.tables import lowercase_keys
 from swarmd.security import unlock_key as keys
 from workers.web.cluster import Cluster
 from workers.web.engine_api import queries

@@ -3,9 +3,9 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.docker_json.enums import TASK_STATES
-from swarmd.docker_json.tables import JsonObject
-from swarmd.docker_json.tasks import task_to_json
+from swarmd.features.docker_json.enums import TASK_STATES
+from swarmd.features.docker_json.tables import JsonObject
+from swarmd.features.docker_json.tasks import task_to_json
 from workers.web.engine_api import queries, removed_tasks
 from workers.web.http.messages import HttpError, Response, json_response
 from workers.web.http.routes import Call, Route

@@ -3,9 +3,9 @@
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.docker_json.tables import lowercase_keys, to_json
-from swarmd.docker_json.volumes import VOLUME, read_volume, update_volume
 from swarmd.errors import NotFoundError
+from swarmd.features.docker_json.tables import lowercase_keys, to_json
+from swarmd.features.docker_json.volumes import VOLUME, read_volume, update_volume
 from workers.web.engine_api import queries
 from workers.web.http.messages import HandlerResult, HttpError, Response, json_response
 from workers.web.http.routes import Call, Route

@@ -10,8 +10,8 @@ from urllib.parse import parse_qsl
 
 import h11
 
-from swarmd import logs
-from swarmd.concurrency import first_of, time_limit
+from swarmd.common import logs
+from swarmd.common.concurrency import first_of, time_limit
 from workers.common.budgets import OverBudgetError
 from workers.web.http.callers import Caller
 from workers.web.http.limits import Account

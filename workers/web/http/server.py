@@ -7,9 +7,9 @@ import ssl
 from dataclasses import dataclass
 from typing import Final
 
-from swarmd import logs
-from swarmd.clock import Clock
-from swarmd.concurrency import OwnedTasks
+from swarmd.common import logs
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import OwnedTasks
 from workers.web.http.callers import identify_caller
 from workers.web.http.connection import CHUNK, Connection
 from workers.web.http.limits import Account, ListenerBudgets

@@ -6,9 +6,9 @@ import click
 
 from swarmd.api import nodes
 from swarmd.api.display.words import counted
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.commands.node.check import check_connectivity
 from swarmd.ctl.output.render import echo_wrapped, warn_wrapped
 from swarmd.ctl.output.table import printable

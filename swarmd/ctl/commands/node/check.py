@@ -26,13 +26,13 @@ from swarmd.api import tasks
 from swarmd.api.networks import CARRIER, NODES, OVERLAY, overlay_drivers, shown_driver
 from swarmd.api.nodes import is_ready, why_unavailable
 from swarmd.api.scheduling import node_problems
-from swarmd.command_line.click_extensions import SwarmCommand
-from swarmd.command_line.timeouts import Timeout
-from swarmd.command_line.warning import warn
-from swarmd.concurrency import OwnedTasks, time_limit, wait_any
+from swarmd.common.concurrency import OwnedTasks, time_limit, wait_any
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.timeouts import Timeout
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.render import warn_wrapped
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.servers import node_addresses

@@ -10,11 +10,11 @@ from swarmd.api import nodes
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.condition_pb2 import NodeCondition
 from swarmd.api.scheduling import node_problems
-from swarmd.command_line.click_extensions import AliasedGroup, LazyCommand
-from swarmd.command_line.timeouts import Timeout
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import SELF, list_all, list_tasks, local_node_id, resolve
+from swarmd.ctl.command_line.click_extensions import AliasedGroup, LazyCommand
+from swarmd.ctl.command_line.timeouts import Timeout
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.commands.node import messages
 from swarmd.ctl.commands.task import show_task_summary
 from swarmd.ctl.completion import complete_names, name_arguments

@@ -2,10 +2,10 @@
 
 from swarmd import api
 from swarmd.api.protos.maintenance_pb2 import Holding
-from swarmd.command_line.warning import format_warning
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.holdings import read_optional
 from swarmd.ctl.client.resolve import display_name
+from swarmd.ctl.command_line.warning import format_warning
 from swarmd.ctl.output.table import printable, printable_text
 from swarmd.rpc import holdings
 

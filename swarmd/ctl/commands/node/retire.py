@@ -2,9 +2,9 @@
 
 import click
 
-from swarmd.command_line.click_extensions import SwarmCommand
-from swarmd.command_line.timeouts import Timeout
 from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.timeouts import Timeout
 from swarmd.ctl.completion import complete_names
 
 

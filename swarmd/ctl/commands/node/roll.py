@@ -7,9 +7,9 @@ from typing import Any, Final
 
 import click
 
-from swarmd.command_line.click_extensions import SwarmCommand
-from swarmd.command_line.timeouts import Timeout
 from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.timeouts import Timeout
 from swarmd.ctl.servers.packages import Package
 from swarmd.ctl.servers.roll.job import Job
 

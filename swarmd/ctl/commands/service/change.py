@@ -18,8 +18,6 @@ from swarmd.api.runtime import images, replica_data
 from swarmd.api.scheduling.placement_keys import find_mistakes
 from swarmd.api.settings import cluster_warnings, option_support, service_warnings
 from swarmd.api.settings.node_reports import wait_for_reports
-from swarmd.command_line.click_extensions import SwarmCommand
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.artifacts import resolve_artifact_flags
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.domains import check_domains
@@ -35,6 +33,8 @@ from swarmd.ctl.client.references import (
 )
 from swarmd.ctl.client.resolve import list_all, resolve
 from swarmd.ctl.client.updating import update_service
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.commands.service import host_hints
 from swarmd.ctl.commands.service.flags.definitions import (
     create_options,

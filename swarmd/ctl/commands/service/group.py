@@ -4,7 +4,7 @@ from typing import Final
 
 import click
 
-from swarmd.command_line.click_extensions import AliasedGroup, LazyCommand
+from swarmd.ctl.command_line.click_extensions import AliasedGroup, LazyCommand
 
 _PACKAGE: Final = "swarmd.ctl.commands.service"
 _CHANGE: Final = f"{_PACKAGE}.change"

@@ -9,9 +9,9 @@ from swarmd.api import services
 from swarmd.api.enums import enum_name
 from swarmd.api.jobs import runs
 from swarmd.api.times import seconds
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_tasks, resolve
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.commands.service.listing import get_task_counts
 from swarmd.ctl.commands.task import show_task_summary
 from swarmd.ctl.completion import name_arguments
@@ -19,7 +19,7 @@ from swarmd.ctl.output.formats import inspect_format_option, show_objects
 from swarmd.ctl.output.render import color_state, format_age, format_size, show_details
 from swarmd.ctl.views import states
 from swarmd.ctl.views.rows import format_replicas, protocol_name
-from swarmd.docker_json.enums import enum_label
+from swarmd.features.docker_json.enums import enum_label
 
 _NANO = 10**9
 _State = api.UpdateStatus.UpdateState

@@ -7,9 +7,9 @@ import click
 
 from swarmd import api
 from swarmd.api.display.next_run import format_next_run
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, list_tasks, resolve
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.output.filtering import COMMON_FILTERS, apply_filters, filter_option, one_of
 from swarmd.ctl.output.formats import list_format_option, show_list

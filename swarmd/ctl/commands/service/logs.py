@@ -4,8 +4,8 @@ from typing import Any
 
 import click
 
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.logs.streaming import (
     logs_options,

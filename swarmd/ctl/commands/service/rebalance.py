@@ -3,11 +3,11 @@
 import click
 
 from swarmd.api.protos.maintenance_pb2 import RebalanceRequest, RebalanceResponse
-from swarmd.command_line.click_extensions import SwarmCommand
-from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
 from swarmd.ctl.client import maintenance
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, resolve
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.timeouts import OPTIONAL_TIMEOUT
 from swarmd.ctl.completion import complete_names
 from swarmd.ctl.output import task_changes
 from swarmd.ctl.output.render import echo_untrusted, to_json

@@ -11,12 +11,12 @@ from swarmd.api.display.words import counted
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import revisions
-from swarmd.command_line.click_extensions import SwarmCommand
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.reconnection import reconnecting
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import resolve
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.commands.service.flags.definitions import wait_options
 from swarmd.ctl.commands.service.waiting import wait_for
 from swarmd.ctl.completion import complete_names

@@ -6,9 +6,9 @@ from swarmd.api.display.words import counted
 from swarmd.api.protos.governor_pb2 import (
     ResumeServiceRequest,
 )
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import resolve
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.completion import name_arguments
 
 

@@ -7,11 +7,11 @@ from swarmd.api import services
 from swarmd.api.jobs import runs, schedules
 from swarmd.api.jobs.schedules import Overlap, Schedule
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.replicas import require_started
 from swarmd.ctl.client.resolve import resolve
 from swarmd.ctl.client.updating import update_service
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.commands.service.flags.definitions import wait_options
 from swarmd.ctl.commands.service.waiting import wait_for
 from swarmd.ctl.completion import complete_names

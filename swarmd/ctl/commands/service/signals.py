@@ -12,10 +12,10 @@ from swarmd.api.lifecycle import reloads
 from swarmd.api.protos.signals_pb2 import SignalReply, SignalRequest
 from swarmd.api.runtime import signals
 from swarmd.api.settings import options
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client import replicas
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.output.table import printable
 from swarmd.errors import FailedPreconditionError, SwarmError

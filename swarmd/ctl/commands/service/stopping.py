@@ -5,9 +5,9 @@ from functools import partial
 import click
 
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import resolve
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.commands.service.flags.definitions import wait_options
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.rollout.following import run_operation

@@ -6,9 +6,9 @@ from typing import Any, Final
 import click
 
 from swarmd.api.labels import STACK
-from swarmd.command_line.click_extensions import AliasedGroup, LazyCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_labelled, list_stack_objects, list_tasks
+from swarmd.ctl.command_line.click_extensions import AliasedGroup, LazyCommand
 from swarmd.ctl.commands.service.listing import FILTERS, show_services
 from swarmd.ctl.output.filtering import apply_filters, filter_option
 from swarmd.ctl.output.formats import list_format_option, show_list

@@ -14,11 +14,11 @@ import click
 import grpc
 
 from swarmd.api.jobs import calendars
-from swarmd.command_line.click_extensions import SwarmCommand
-from swarmd.command_line.warning import warn
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 from swarmd.ctl.client.connection import connect, with_settings
 from swarmd.ctl.client.resolve import SELF, resolve
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.importers import (
     crontab,

@@ -14,12 +14,12 @@ from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.protos.revisions_pb2 import FileChoices
 from swarmd.api.runtime import host_tasks, images
 from swarmd.api.settings.node_reports import wait_for_reports
-from swarmd.command_line.click_extensions import SwarmCommand
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.image_digests import RESOLVE_IMAGE_ENV
 from swarmd.ctl.client.references import find_registry_auth
 from swarmd.ctl.client.resolve import list_all, list_stack_objects
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.network_support import excluded_node_warnings, with_cluster_networks

@@ -8,11 +8,11 @@ from swarmd.api import times
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.releases import deployments
-from swarmd.command_line.click_extensions import SwarmCommand
-from swarmd.command_line.warning import warn
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.deployments import UnsupportedError, list_deployments
 from swarmd.ctl.client.releases import call_releases
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.formats import list_format_option
 from swarmd.ctl.output.history import show_history
 from swarmd.ctl.output.table import printable

@@ -2,9 +2,9 @@
 
 import click
 
-from swarmd.command_line.click_extensions import SwarmCommand
-from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
 from swarmd.ctl.client.connection import Control, with_control
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.timeouts import OPTIONAL_TIMEOUT
 from swarmd.ctl.commands.data import delete_stack_data
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.stacks.removal import list_stack, remove

@@ -6,9 +6,9 @@ import click
 
 from swarmd.api import labels, services
 from swarmd.api.lifecycle import dependencies, stopping
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_labelled
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.commands.service.flags.definitions import wait_options
 from swarmd.ctl.commands.service.restart import all_at_once_option, restart_all
 from swarmd.ctl.rollout.options import Options

@@ -5,9 +5,9 @@ from collections.abc import Awaitable, Callable
 import click
 
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
-from swarmd.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_stack_objects
+from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options, deployment_options
 from swarmd.ctl.swarmkit.older_services import start_all, stop_all

@@ -12,7 +12,7 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api import nodes
-from swarmd.concurrency import background, time_limit
+from swarmd.common.concurrency import background, time_limit
 from swarmd.ctl.client.connection import Control, connect, start_relay
 from swarmd.ctl.client.resolve import display_name, local_node_id, resolve
 from swarmd.ctl.output.table import printable, printable_text

@@ -4,7 +4,7 @@ import contextlib
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from swarmd import api, locations
+from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.scheduling import pairs
 from swarmd.api.settings import kinds
@@ -15,7 +15,8 @@ from swarmd.ctl.servers.downgrades import parse_version
 from swarmd.ctl.servers.logins import NodeHost
 from swarmd.ctl.servers.roll.job import Job
 from swarmd.security import unlock_key
-from swarmd.system.boot_ids import kernel_boot_id
+from swarmd.state import locations
+from swarmd.system.processes.boot_ids import kernel_boot_id
 
 _MIN_SAFE_MANAGERS: Final = 3
 

@@ -14,10 +14,10 @@ from grpc import aio
 from swarmd import api
 from swarmd.api import nodes, times
 from swarmd.api.display.words import counted
-from swarmd.command_line.warning import warn
-from swarmd.concurrency import background, time_limit
+from swarmd.common.concurrency import background, time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable, printable_text
 from swarmd.ctl.rollout.moves import follow_changes
 from swarmd.ctl.servers.logins import Logins

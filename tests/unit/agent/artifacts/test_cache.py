@@ -9,8 +9,8 @@ import pytest
 
 from swarmd.api.releases import artifact_sources
 from swarmd.api.releases.artifacts import Release
-from swarmd.artifacts.limits import ArtifactError
 from swarmd.errors import UnavailableError
+from swarmd.features.artifacts.limits import ArtifactError
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from swarmd.system import trees

@@ -8,7 +8,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.releases import artifacts
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock

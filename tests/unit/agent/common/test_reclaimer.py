@@ -2,9 +2,9 @@
 
 import pytest
 
-from swarmd.artifacts.limits import ArtifactError
-from swarmd.clock import SystemClock
-from swarmd.system.disk_space import DiskSpace, Room
+from swarmd.common.clock import SystemClock
+from swarmd.features.artifacts.limits import ArtifactError
+from swarmd.system.files.disk_space import DiskSpace, Room
 from workers.agent.common.reclaimer import Reclaimer
 
 

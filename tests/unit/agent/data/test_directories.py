@@ -11,7 +11,7 @@ import psutil
 import pytest
 
 from swarmd.api.protos.data_pb2 import DataCall
-from swarmd.concurrency import background
+from swarmd.common.concurrency import background
 from swarmd.errors import InvalidArgumentError, UnavailableError
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir

@@ -8,8 +8,8 @@ from contextvars import Context
 import pytest
 
 from swarmd import api
-from swarmd.clock import SystemClock
-from swarmd.concurrency import OwnedTasks
+from swarmd.common.clock import SystemClock
+from swarmd.common.concurrency import OwnedTasks
 from workers.agent.executors import path_calls
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.path_calls import (

@@ -7,7 +7,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.protos.node_loss_pb2 import RenewLeasesResponse
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.state.state_dir import StateDir
 from tests.support import builders
 from workers.agent.leases import lease_file

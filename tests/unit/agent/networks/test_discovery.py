@@ -12,7 +12,7 @@ from swarmd.api.protos.discovery_pb2_grpc import (
     DiscoveryServicer,
     add_DiscoveryServicer_to_server,
 )
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from workers.agent.common.problems import Problems
 from workers.agent.networks.discovery import Discovery
 from workers.common import reconcile

@@ -10,7 +10,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.concurrency import Watched, background
+from swarmd.common.concurrency import Watched, background
 from swarmd.system.commands import CommandError
 from tests.fakes.clock import FakeClock
 from tests.unit.agent.networks.overlays import NODE, attachment, task

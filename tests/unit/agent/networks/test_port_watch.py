@@ -8,7 +8,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.replicas import _observations
-from swarmd.concurrency import Watched, background
+from swarmd.common.concurrency import Watched, background
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from tests.support.virtual_time import virtual_time

@@ -10,8 +10,8 @@ from swarmd import api
 from swarmd.api import networks
 from swarmd.api.conditions import StopReason
 from swarmd.api.protos.discovery_pb2 import FollowResponse
-from swarmd.clock import SystemClock
-from swarmd.concurrency import background
+from swarmd.common.clock import SystemClock
+from swarmd.common.concurrency import background
 from swarmd.state.dynamic_ports import DynamicPorts
 from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock

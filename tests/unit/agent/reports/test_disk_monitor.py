@@ -10,7 +10,7 @@ import pytest
 
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.state.state_dir import StateDir
-from swarmd.system.disk_space import DiskSpace, Room
+from swarmd.system.files.disk_space import DiskSpace, Room
 from tests.fakes.clock import FakeClock
 from tests.support.disks import fill, tmpfs_mounts
 from workers.agent.common.problems import Problems

@@ -6,7 +6,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import tasks, times
-from swarmd.concurrency import background
+from swarmd.common.concurrency import background
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs, mark_shutdown
 from tests.support import builders

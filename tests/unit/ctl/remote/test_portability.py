@@ -43,8 +43,7 @@ def test_every_module_and_deferred_import_loads():
     """A supervisord.conf is deployed on its server, so only its detection has to be portable."""
     paths = [
         path
-        for package in ("swarmd/ctl", "swarmd/command_line")
-        for path in sorted((ROOT / package).rglob("*.py"))
+        for path in sorted((ROOT / "swarmd/ctl").rglob("*.py"))
         if not path.is_relative_to(ROOT / "swarmd/ctl/supervisord")
     ]
     modules = {".".join(path.relative_to(ROOT).with_suffix("").parts) for path in paths}
@@ -64,8 +63,8 @@ def test_local_files_are_packed_and_extracted(tmp_path: Path):
     (tmp_path / "app/link").symlink_to("static/file")
     script = """
 from pathlib import Path
-from swarmd.artifacts.pack import LocalArtifact
-from swarmd.system import archives
+from swarmd.features.artifacts.pack import LocalArtifact
+from swarmd.system.files import archives
 
 assert b"".join(LocalArtifact(Path(sys.argv[1], "app")).chunks())
 chunks = archives.pack(f"{sys.argv[1]}/app", "copy", print, is_local=True)

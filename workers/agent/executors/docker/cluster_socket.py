@@ -16,8 +16,8 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api.settings import options
+from swarmd.common.logs import fields, get_logger
 from swarmd.config import ENGINE_API_SOCKET, NodeConfig
-from swarmd.logs import fields, get_logger
 from workers.agent.executors.docker import socket_relay
 from workers.agent.executors.docker.files import TaskFiles
 from workers.agent.executors.errors import TemporaryError

@@ -13,9 +13,9 @@ from swarmd import api
 from swarmd.api import defaults, tasks
 from swarmd.api.conditions import StopReason
 from swarmd.api.protos.exec_pb2 import ExecRequest
-from swarmd.clock import Clock
-from swarmd.concurrency import Watched, first_of, time_limit
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Watched, first_of, time_limit
+from swarmd.common.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import Dependencies

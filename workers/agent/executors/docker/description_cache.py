@@ -12,7 +12,7 @@ from typing import Any, Final
 from google.protobuf import json_format
 
 from swarmd import api
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.state.mirror_writer import MirroredFile
 
 _PLUGIN_TTL_SECONDS: Final = 60.0

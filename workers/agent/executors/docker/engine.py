@@ -27,11 +27,11 @@ from docker.errors import create_api_error_from_http_exception
 from docker.utils import kwargs_from_env
 from requests import HTTPError, Response
 
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import first_of, run_in_task, time_limit, wait_any, wait_event
-from swarmd.https_adapter import HttpsAdapter
-from swarmd.logs import fields, get_logger
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import first_of, run_in_task, time_limit, wait_any, wait_event
+from swarmd.common.https_adapter import HttpsAdapter
+from swarmd.common.logs import fields, get_logger
 from workers.agent.executors.docker import lifetime, state, stream
 from workers.agent.executors.docker.container import TASK_ID_LABEL, TASK_LABEL
 from workers.agent.executors.docker.errors import (

@@ -12,8 +12,9 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api.protos.exec_pb2 import ExecOutput, ExecRequest
 from swarmd.api.runtime import exec_requests
-from swarmd.concurrency import time_limit
-from swarmd.system import archives, libc
+from swarmd.common.concurrency import time_limit
+from swarmd.system import libc
+from swarmd.system.files import archives
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.output import FrameDecoder
 from workers.agent.executors.errors import ExecutorError, TemporaryError

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api.runtime import secret_env
-from swarmd.system.memory_directory import MemoryDirectory, NoTmpfsError
+from swarmd.system.files.memory_directory import MemoryDirectory, NoTmpfsError
 from swarmd.system.trees import remove_tree
 from workers.agent.executors.docker import mounts
 from workers.agent.executors.errors import RejectedError

@@ -15,10 +15,10 @@ from typing import Any, Final
 
 from docker.utils import parse_repository_tag
 
-from swarmd import registry_login
-from swarmd.artifacts.limits import NoSpaceError
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
+from swarmd.features import registry_login
+from swarmd.features.artifacts.limits import NoSpaceError
 from workers.agent.executors.docker.container import is_image_id
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.stream import json_lines

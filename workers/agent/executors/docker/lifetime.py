@@ -18,7 +18,7 @@ import psutil
 from docker import APIClient
 from docker.errors import NotFound
 
-from swarmd.system.boot_ids import boot_time
+from swarmd.system.processes.boot_ids import boot_time
 from workers.agent.executors.docker import timestamps
 from workers.agent.executors.docker.timestamps import Timestamp
 

@@ -16,7 +16,7 @@ from docker.types import IPAMConfig, IPAMPool
 
 from swarmd import api
 from swarmd.api.scheduling import pairs
-from swarmd.logs import fields, get_logger
+from swarmd.common.logs import fields, get_logger
 from swarmd.state import engine_bridges
 from swarmd.state.engine_bridges import container_mac
 from swarmd.system.commands import CommandError, parse_json, run

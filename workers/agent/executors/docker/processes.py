@@ -15,8 +15,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_readable
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_readable
 from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import StateDir
 from swarmd.system import libc

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.clock import Clock
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.state.mirror_writer import MirroredFile
 from workers.agent.executors.docker.container import TASK_ID_LABEL
 from workers.agent.executors.docker.engine import Engine

@@ -10,8 +10,8 @@ from typing import NamedTuple
 from swarmd.api.networking.sockets import UnixAddress
 from swarmd.api.settings.options import ServiceOptions
 from swarmd.state.unit_view import UnitView
-from swarmd.system import log_paths, trusted_paths
-from swarmd.system.mount_plan import socket_rule
+from swarmd.system.files import log_paths, trusted_paths
+from swarmd.system.sandbox.mount_plan import socket_rule
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import accessing
 from workers.agent.executors.supervisor import account

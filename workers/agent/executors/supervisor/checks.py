@@ -7,10 +7,10 @@ from dataclasses import replace
 from typing import Any
 
 from swarmd.api.runtime.host_tasks import DEFAULT_PATH
-from swarmd.concurrency import OwnedTasks
+from swarmd.common.concurrency import OwnedTasks
 from swarmd.launcher import python_command
-from swarmd.system.mount_plan import enclosing
-from swarmd.system.shortages import is_shortage
+from swarmd.system.processes.shortages import is_shortage
+from swarmd.system.sandbox.mount_plan import enclosing
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.health import HealthCheck, Result
 from workers.agent.executors.supervisor import command, lookup, private_supervisord

@@ -5,7 +5,7 @@ import stat
 from collections.abc import Sequence
 from pathlib import Path
 
-from swarmd.system.mount_plan import PathRule, RuleKind, host_path
+from swarmd.system.sandbox.mount_plan import PathRule, RuleKind, host_path
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import accessing
 

@@ -23,8 +23,8 @@ from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.replicas import traits
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
-from swarmd.clock import Clock
-from swarmd.concurrency import background, time_limit
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import background, time_limit
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import health
 from workers.agent.executors.errors import (

@@ -24,9 +24,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.runtime import secret_env
-from swarmd.logs import fields, get_logger
-from swarmd.system import trusted_paths
-from swarmd.system.memory_directory import MemoryDirectory, NoTmpfsError
+from swarmd.common.logs import fields, get_logger
+from swarmd.system.files import trusted_paths
+from swarmd.system.files.memory_directory import MemoryDirectory, NoTmpfsError
 from swarmd.system.trees import remove_tree
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.payloads import Payloads

@@ -8,8 +8,9 @@ from typing import Final, NamedTuple
 
 from swarmd import api
 from swarmd.api.settings.options import ServiceOptions
-from swarmd.system import mount_plan, trusted_paths
-from swarmd.system.mount_plan import RuleKind
+from swarmd.system.files import trusted_paths
+from swarmd.system.sandbox import mount_plan
+from swarmd.system.sandbox.mount_plan import RuleKind
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import accessing
 from workers.agent.executors.supervisor.messages import ProgramSettings

@@ -11,7 +11,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.replicas import overlap, traits
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 from workers.agent.executors.errors import GoneError, InProgressError
 from workers.agent.executors.supervisor import program
 from workers.agent.executors.supervisor.link import Link

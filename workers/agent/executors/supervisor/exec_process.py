@@ -17,11 +17,12 @@ from typing import Final
 from swarmd.api.protos.exec_pb2 import ExecOutput, ExecRequest
 from swarmd.api.runtime import exec_requests
 from swarmd.api.runtime.host_tasks import DEFAULT_PATH
-from swarmd.concurrency import OwnedTasks
+from swarmd.common.concurrency import OwnedTasks
 from swarmd.errors import FailedPreconditionError, UnavailableError
 from swarmd.launcher import python_command
-from swarmd.system import libc, namespaces
-from swarmd.system.mount_plan import RuleKind
+from swarmd.system import libc
+from swarmd.system.sandbox import namespaces
+from swarmd.system.sandbox.mount_plan import RuleKind
 from workers.agent.executors.exec import HANGUP_GRACE_SECONDS
 from workers.agent.executors.supervisor import account, exec_runner, private_supervisord
 from workers.agent.executors.supervisor.messages import ProgramSettings

@@ -18,7 +18,7 @@ from functools import partial
 from typing import Final
 
 from swarmd.system import libc
-from swarmd.system.process_rights import ChildError
+from swarmd.system.processes.process_rights import ChildError
 from workers.agent.executors.supervisor.plugin.child import Child
 from workers.agent.spawn.setup import Descriptors, Setup, die_with_parent, reset_signals
 
@@ -72,13 +72,13 @@ class _Copy(Setup):
     """A copy, whose `argv` is the mode and the path. The task's user may be unable to import."""
 
     def run(self, descriptors: Descriptors) -> None:
-        from swarmd.system import archives  # noqa: F401, PLC0415 - load it before changing the user
+        from swarmd.system.files import archives  # noqa: F401, PLC0415 - load it before changing the user
 
         signal.signal(signal.SIGHUP, signal.SIG_IGN)  # End with the streams, and clean up.
         super().run(descriptors)
 
     def _exec(self) -> None:
-        from swarmd.system import archives  # noqa: PLC0415 - commands start faster without it
+        from swarmd.system.files import archives  # noqa: PLC0415 - commands start faster without it
 
         mode, path = self.argv
         path = os.path.join(self.directory, path)  # noqa: PTH118 - keeps a trailing "/."

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from swarmd import api
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs, mark_shutdown

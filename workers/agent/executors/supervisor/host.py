@@ -7,7 +7,7 @@ from random import Random
 from swarmd import api
 from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.api.settings.options import ServiceOptions
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.config import NodeConfig
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs

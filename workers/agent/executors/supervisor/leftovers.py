@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from swarmd.system import proc_stat
+from swarmd.system.processes import proc_stat
 from workers.agent.executors.supervisor.cgroup import CgroupTree
 
 TASK_VARIABLE: Final = "SWARMD_TASK_ID"

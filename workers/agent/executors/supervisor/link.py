@@ -14,10 +14,10 @@ from random import Random
 from typing import Final
 
 from swarmd.api import tasks
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import sleep_aligned, time_limit
-from swarmd.logs import fields, get_logger
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import sleep_aligned, time_limit
+from swarmd.common.logs import fields, get_logger
 from swarmd.system import libc
 from workers.agent.executors.errors import GoneError, TemporaryError
 from workers.agent.executors.supervisor.messages import (

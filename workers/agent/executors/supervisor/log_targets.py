@@ -11,9 +11,9 @@ from swarmd import api
 from swarmd.api.runtime import host_tasks, log_drivers
 from swarmd.errors import InvalidArgumentError
 from swarmd.state.unit_view import UnitView
-from swarmd.system import log_paths
-from swarmd.system.file_access import User
-from swarmd.system.trusted_paths import UnsafePathError
+from swarmd.system.files import log_paths
+from swarmd.system.files.file_access import User
+from swarmd.system.files.trusted_paths import UnsafePathError
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import HungPathError, TaskCalls, accessing
 from workers.agent.executors.supervisor import program

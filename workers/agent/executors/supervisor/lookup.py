@@ -20,7 +20,7 @@ from swarmd.api.runtime import capabilities, env_files
 from swarmd.api.runtime.capabilities import Capabilities
 from swarmd.api.settings.options import ServiceOptions
 from swarmd.errors import InvalidArgumentError
-from swarmd.system.flushing import flush_user_files
+from swarmd.system.files.flushing import flush_user_files
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import accessing
 from workers.agent.executors.supervisor import account, system_locale

@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from swarmd.system import proc_stat
+from swarmd.system.processes import proc_stat
 from workers.agent.executors.supervisor.cgroup import members_of
 from workers.agent.executors.supervisor.leftovers import oldest_orphan
 from workers.agent.executors.supervisor.messages import ProgramStatus

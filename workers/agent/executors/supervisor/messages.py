@@ -18,8 +18,8 @@ from collections.abc import Mapping
 from dataclasses import MISSING, dataclass, field, fields, replace
 from typing import Any, Final, NamedTuple, Self
 
-from swarmd.system.file_access import User
-from swarmd.system.mount_plan import PathRule, RuleKind
+from swarmd.system.files.file_access import User
+from swarmd.system.sandbox.mount_plan import PathRule, RuleKind
 
 RESTARTED: Final = "restarted through supervisord"
 """The `failure` of a program that an operator has stopped and started."""

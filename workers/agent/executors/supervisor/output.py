@@ -12,7 +12,7 @@ from typing import BinaryIO, Final
 
 from swarmd import api
 from swarmd.api.runtime import task_logs
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from workers.agent.executors.supervisor import log_files
 from workers.agent.executors.supervisor.line_times import IndexReader
 from workers.agent.executors.supervisor.log_files import Span

@@ -19,12 +19,12 @@ from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.runtime import confinement
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.settings import options
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.state.task_dirs import TaskDirs
 from swarmd.state.unit_view import UnitView
-from swarmd.system.mount_plan import host_path
+from swarmd.system.sandbox.mount_plan import host_path
 from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import (
     GoneError,

@@ -6,7 +6,7 @@ instructions for loading the current plugin.
 
 from dataclasses import replace
 
-from swarmd.system import trusted_paths
+from swarmd.system.files import trusted_paths
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor.messages import FIRST_PLUGIN, PluginInfo, ProgramSettings
 

@@ -10,12 +10,12 @@ import resource
 from pathlib import Path
 from typing import Final
 
-from swarmd.concurrency import first_of
+from swarmd.common.concurrency import first_of
 from swarmd.launcher import python_command
 from swarmd.state import supervisord_files
 from swarmd.state.state_dir import make_socket_directory, update_file, usual_supervisord_socket
-from swarmd.system import starvation
 from swarmd.system.escaping import supervisor_value
+from swarmd.system.processes import starvation
 from workers.agent.executors.errors import TemporaryError
 
 _DESCRIPTORS: Final = 65536  # Each running task uses four.

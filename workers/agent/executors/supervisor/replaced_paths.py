@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.clock import Clock
-from swarmd.system import mounts
-from swarmd.system.mount_plan import MountError, PathRule, RuleKind
+from swarmd.common.clock import Clock
+from swarmd.system.sandbox import mounts
+from swarmd.system.sandbox.mount_plan import MountError, PathRule, RuleKind
 from workers.agent.executors.errors import ExecutorError
 from workers.agent.executors.path_calls import TaskCalls, accessing
 from workers.agent.executors.supervisor.plugin.child import Child

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.state.task_dirs import TaskDirs
-from swarmd.system import mounts
+from swarmd.system.sandbox import mounts
 
 RESOLV_CONF: Final = Path("/etc/resolv.conf")
 NSSWITCH_CONF: Final = Path("/etc/nsswitch.conf")

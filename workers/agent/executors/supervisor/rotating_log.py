@@ -10,7 +10,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from swarmd.system import external_rotation, libc
+from swarmd.system import libc
+from swarmd.system.files import external_rotation
 from workers.agent.executors.supervisor import line_times
 
 _APPEND: Final = os.O_WRONLY | os.O_APPEND | os.O_CREAT

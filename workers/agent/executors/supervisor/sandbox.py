@@ -14,9 +14,9 @@ from swarmd import api
 from swarmd.api.releases import artifacts
 from swarmd.api.runtime import capabilities, host_mounts
 from swarmd.api.settings.options import ServiceOptions, of_task
-from swarmd.system import path_rules
-from swarmd.system.mount_plan import PathRule, RuleKind, is_inside
-from swarmd.system.path_rules import normalize, optional
+from swarmd.system.sandbox import path_rules
+from swarmd.system.sandbox.mount_plan import PathRule, RuleKind, is_inside
+from swarmd.system.sandbox.path_rules import normalize, optional
 from workers.agent.artifacts import writable
 from workers.agent.executors.supervisor import temporary_sizes
 from workers.agent.executors.supervisor.messages import ProgramSettings

@@ -8,12 +8,12 @@ from typing import Final
 from swarmd import api
 from swarmd.api.runtime import confinement
 from swarmd.api.runtime.confinement import Level
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.config import NodeConfig
 from swarmd.state.artifact_dirs import ArtifactDirs, make_traversable
 from swarmd.state.state_dir import StateDir
-from swarmd.system import sandbox_support
-from swarmd.system.sandbox_support import Obstacle
+from swarmd.system.sandbox import sandbox_support
+from swarmd.system.sandbox.sandbox_support import Obstacle
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor import resolver
 from workers.agent.executors.supervisor.link import Link

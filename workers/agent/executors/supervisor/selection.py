@@ -18,7 +18,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.logs import fields, get_logger
+from swarmd.common.logs import fields, get_logger
 from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir
 from workers.agent.common.problems import Problems

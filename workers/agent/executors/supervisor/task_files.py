@@ -20,9 +20,9 @@ from swarmd.api.releases.artifact_sources import is_inner_directory
 from swarmd.api.releases.artifacts import Release
 from swarmd.api.runtime import replica_data
 from swarmd.api.settings import options
-from swarmd.artifacts.limits import ArtifactError
-from swarmd.concurrency import OwnedTasks, cancel_and_wait, time_limit, wait_any
-from swarmd.system.host_memory import available_bytes
+from swarmd.common.concurrency import OwnedTasks, cancel_and_wait, time_limit, wait_any
+from swarmd.features.artifacts.limits import ArtifactError
+from swarmd.system.processes.host_memory import available_bytes
 from workers.agent.artifacts.cache import ArtifactCache, Request
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import GoneError, InProgressError, RejectedError, TemporaryError

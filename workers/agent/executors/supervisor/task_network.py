@@ -12,15 +12,15 @@ from swarmd.api.networking import endpoints, private_networks
 from swarmd.api.runtime import host_tasks
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.settings import options
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import DnsClient, DnsClients
 from swarmd.state.dns_scope import container_dns_client, dns_client_for
 from swarmd.state.dynamic_ports import DynamicPorts
 from swarmd.state.task_dirs import TaskDirs
-from swarmd.system.mount_plan import MountError
-from swarmd.system.path_events import watch_files
+from swarmd.system.files.path_events import watch_files
+from swarmd.system.sandbox.mount_plan import MountError
 from workers.agent.executors import AttachedNetwork
 from workers.agent.executors.errors import RejectedError, TemporaryError
 from workers.agent.executors.supervisor import private_network, program, resolver

@@ -13,7 +13,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
-from swarmd.system.private_tmpfs import INODE_BYTES
+from swarmd.system.sandbox.private_tmpfs import INODE_BYTES
 
 MIN_BYTES: Final = 1 << 20
 _UPLOAD_BYTES: Final = 256 << 20

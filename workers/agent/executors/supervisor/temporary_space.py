@@ -13,10 +13,10 @@ from typing import Final
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.clock import Clock
-from swarmd.logs import fields, get_logger
-from swarmd.system import host_memory
-from swarmd.system.private_tmpfs import Finder, Space, Tmpfs
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
+from swarmd.system.processes import host_memory
+from swarmd.system.sandbox.private_tmpfs import Finder, Space, Tmpfs
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.supervisor import sandbox, temporary_sizes
 from workers.agent.executors.supervisor.link import Link

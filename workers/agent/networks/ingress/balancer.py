@@ -5,8 +5,8 @@ import contextlib
 from collections.abc import Collection
 from typing import Final
 
-from swarmd.clock import Clock
-from swarmd.concurrency import Watched, time_limit
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Watched, time_limit
 from swarmd.system.commands import CommandError
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress import plan, rollback, routes, virtual_ips

@@ -11,8 +11,8 @@ from typing import Final, NamedTuple
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.clock import Clock
-from swarmd.concurrency import Watched
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Watched
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from workers.agent.networks.ingress.plan import Attachment
 from workers.agent.networks.view import RoutingView

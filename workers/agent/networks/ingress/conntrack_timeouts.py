@@ -9,8 +9,8 @@ The rules have their own table, because the mesh must work without CONFIG_NF_CON
 
 from typing import Final
 
-from swarmd.clock import Clock
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.system.commands import CommandError
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress import replica_addresses

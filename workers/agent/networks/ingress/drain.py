@@ -13,8 +13,8 @@ from swarmd.api import conditions, networks
 from swarmd.api.display.words import counted
 from swarmd.api.networking import domains
 from swarmd.api.settings import options
-from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import time_limit
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.routing import Routing
 

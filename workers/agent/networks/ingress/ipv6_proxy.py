@@ -13,9 +13,9 @@ from collections.abc import Coroutine, Iterable
 from typing import Any, Final
 
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.clock import Clock
-from swarmd.concurrency import time_limit, wait_readable
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import time_limit, wait_readable
+from swarmd.common.logs import fields, get_logger
 from workers.agent.networks.ingress.plan import Plan, PortKey
 from workers.common.nftables.rules import ManagedTable
 from workers.common.nftables.tables import Chain, Elements, Table

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.system.proc_sockets import bound_sockets, open_descriptors
-from swarmd.system.task_usage import UsageReader
+from swarmd.features.task_usage import UsageReader
+from swarmd.system.network.proc_sockets import bound_sockets, open_descriptors
 
 _PROC: Final = Path("/proc")
 ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104  not used for binding

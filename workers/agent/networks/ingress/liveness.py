@@ -11,7 +11,7 @@ import socket
 from collections.abc import Callable, Collection, Iterator
 from typing import Final
 
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from workers.agent.networks.ingress.plan import Attachment, Peer
 from workers.agent.networks.ingress.ruleset import mac
 from workers.agent.networks.overlay import arp

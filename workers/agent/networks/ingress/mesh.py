@@ -12,9 +12,9 @@ from typing import Final
 from swarmd import api
 from swarmd.api import conditions, networks, tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.clock import Clock
-from swarmd.concurrency import Watched, background, cancel_and_wait, time_limit
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Watched, background, cancel_and_wait, time_limit
+from swarmd.common.logs import fields, get_logger
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress import (

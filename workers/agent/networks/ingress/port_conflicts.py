@@ -9,8 +9,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.networking import endpoints, listening
-from swarmd.logs import fields, get_logger
-from swarmd.system.socket_owners import Owner, find_owners
+from swarmd.common.logs import fields, get_logger
+from swarmd.system.network.socket_owners import Owner, find_owners
 from workers.agent.executors.supervisor.isolation import is_isolated
 from workers.agent.networks.ingress.listeners import (
     ANY_ADDRESS,

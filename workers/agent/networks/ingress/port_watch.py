@@ -14,8 +14,8 @@ from typing import Final
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.conditions import TaskCondition
-from swarmd.clock import Clock
-from swarmd.concurrency import Changes, Watched, sleep_aligned, wait_event
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Changes, Watched, sleep_aligned, wait_event
 from swarmd.state.task_dirs import TaskDirs, write_file
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress import loopback, readiness

@@ -10,8 +10,8 @@ from typing import Final
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.networking import endpoints
-from swarmd.clock import Clock
-from swarmd.concurrency import Watched
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Watched
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.view import RoutingView, TaskPort
 

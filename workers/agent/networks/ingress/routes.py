@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import Final
 
-from swarmd.logs import fields, get_logger
+from swarmd.common.logs import fields, get_logger
 from swarmd.system.commands import CommandError, run_async, run_json
 from workers.agent.networks import routing_rules
 from workers.agent.networks.ingress import ipv6_proxy, virtual_ips

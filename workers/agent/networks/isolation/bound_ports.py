@@ -15,8 +15,8 @@ from swarmd.api.networking import addresses, listening
 from swarmd.api.networking.private_networks import shares_host_network
 from swarmd.api.protos.discovery_pb2 import FoundService
 from swarmd.api.runtime import host_tasks
-from swarmd.clock import Clock
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from workers.agent.executors.supervisor.port_allocator import PORT_RANGE
 from workers.agent.networks.ingress import rollback
 from workers.agent.networks.isolation import processes, ruleset

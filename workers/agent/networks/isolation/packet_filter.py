@@ -6,8 +6,8 @@ from dataclasses import replace
 from pathlib import Path
 
 from swarmd import api
-from swarmd.clock import Clock
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.system.commands import CommandError, run_async
 from workers.agent.executors.supervisor.isolation import is_isolated
 from workers.agent.networks.ingress import rollback

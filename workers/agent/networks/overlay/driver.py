@@ -17,11 +17,11 @@ from swarmd import api
 from swarmd.api import networks
 from swarmd.api.networking.endpoints import is_managed
 from swarmd.api.networking.private_networks import is_private, shares_host_network
-from swarmd.clock import Clock
-from swarmd.concurrency import Watched
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Watched
+from swarmd.common.logs import fields, get_logger
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.state.engine_bridges import container_mac
 from workers.agent.common.problems import Problems
 from workers.agent.executors import AttachedNetwork

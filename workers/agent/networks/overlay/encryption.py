@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.logs import fields, get_logger
+from swarmd.common.logs import fields, get_logger
 from swarmd.state.state_dir import replace_file
 from swarmd.system.commands import CommandError, run
 from workers.agent.networks.overlay import wireguard

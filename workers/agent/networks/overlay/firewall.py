@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 from typing import Final
 
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.system.commands import CommandError, run
 from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS
 from workers.agent.networks.isolation.private_tasks import OUTBOUND_MARK

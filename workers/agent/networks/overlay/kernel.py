@@ -10,7 +10,7 @@ from ipaddress import IPv4Network
 from typing import Final
 
 from swarmd.system.commands import CommandError, parse_json, run
-from swarmd.system.host_network import read_name_servers, read_routes
+from swarmd.system.network.host_network import read_name_servers, read_routes
 from workers.agent.networks import routing_rules
 from workers.agent.networks.overlay import arp
 from workers.agent.networks.overlay.observed import HostState, parse_host_state

@@ -6,7 +6,7 @@ from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface
 from typing import Any, Final
 
 from swarmd.api.networking import addresses
-from swarmd.system import host_network
+from swarmd.system.network import host_network
 
 _ALIAS_PREFIX: Final = "swarmd"
 _FLOOD_MAC: Final = "00:00:00:00:00:00"

@@ -7,7 +7,7 @@ from typing import Final
 
 from swarmd.api.networking import addresses
 from swarmd.api.protos.discovery_pb2 import FoundNode
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 
 _LOOKUP_TIMEOUT: Final = 2.0
 

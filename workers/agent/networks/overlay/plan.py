@@ -10,7 +10,7 @@ from ipaddress import IPv4Network
 from typing import Final
 
 from swarmd.errors import SwarmError
-from swarmd.system import host_network
+from swarmd.system.network import host_network
 from workers.agent.networks.overlay import wireguard
 from workers.agent.networks.overlay.desired import HostNetwork
 from workers.agent.networks.overlay.observed import Device, HostState, alias

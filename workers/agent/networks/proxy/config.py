@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.api.protos.proxy_pb2 import Site, SiteTable, Upstream
-from swarmd.system.nginx_directives import Directive
-from swarmd.system.nginx_program import PID_FILE
+from swarmd.features.nginx_directives import Directive
+from swarmd.features.nginx_program import PID_FILE
 from workers.agent.networks.proxy import includes, upstreams
 
 USER: Final = "swarmd-proxy"

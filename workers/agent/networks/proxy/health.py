@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd.api.protos.proxy_pb2 import SiteTable
-from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import time_limit
 
 _GRACE_SECONDS: Final = 10.0  # longer than a leader election or the start of the agent
 _CONNECT_SECONDS: Final = 1.0

@@ -16,8 +16,8 @@ from typing import Final
 
 from swarmd.api.networking.proxy_settings import HTTP_BLOCK
 from swarmd.api.protos.proxy_pb2 import SiteTable
-from swarmd.system import nginx_directives
-from swarmd.system.nginx_directives import (
+from swarmd.features import nginx_directives
+from swarmd.features.nginx_directives import (
     SERVICE_VARIABLE,
     Directive,
     find_failures,

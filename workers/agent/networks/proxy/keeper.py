@@ -7,8 +7,8 @@ from typing import Final
 from swarmd.api.networking import proxy_settings
 from swarmd.api.protos.proxy_pb2 import SiteReport, SiteTable
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.clock import Clock
-from swarmd.concurrency import Watched, background
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Watched, background
 from swarmd.errors import SwarmError
 from swarmd.state import cache_files
 from swarmd.state.mirror_writer import MirroredFile

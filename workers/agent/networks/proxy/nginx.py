@@ -21,11 +21,12 @@ from typing import Final
 import psutil
 
 from swarmd.api.protos.proxy_pb2 import SiteTable
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
+from swarmd.features import nginx_program
 from swarmd.state.state_dir import StateDir, make_directory, swap_file
-from swarmd.system import commands, nginx_program
+from swarmd.system import commands
 from swarmd.system.trees import remove_tree
 from workers.agent.networks.proxy import config, files
 from workers.agent.networks.proxy.config import Config, Host

@@ -10,13 +10,13 @@ from grpc import aio
 
 from swarmd.api.protos.proxy_pb2 import FollowSitesRequest, SiteReport, SiteTable
 from swarmd.api.protos.proxy_pb2_grpc import ProxyStub
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import Watched, first_of
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Watched, first_of
 from swarmd.errors import SwarmError, UnimplementedError
+from swarmd.features.nginx_program import find_listening_master
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.state.state_dir import StateDir
-from swarmd.system.nginx_program import find_listening_master
 from workers.agent.networks.proxy.health import Connectivity
 from workers.common.reconcile import Failures
 

@@ -25,7 +25,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from swarmd.api.protos.proxy_pb2 import Upstream
-from swarmd.system.nginx_directives import Directive
+from swarmd.features.nginx_directives import Directive
 from workers.agent.networks.ingress.replica_addresses import list_addresses
 from workers.agent.networks.proxy.includes import RETRY, largest_size
 

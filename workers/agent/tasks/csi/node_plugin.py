@@ -9,8 +9,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.protos import csi_pb2 as csi
-from swarmd.csi import convert
-from swarmd.csi.driver import Driver
+from swarmd.features.csi import convert
+from swarmd.features.csi.driver import Driver
 
 _INFO_TIMEOUT: Final = 3.0  # Short, because node registration waits for this call.
 _PRIVATE_MODE: Final = 0o700

@@ -8,7 +8,7 @@ from pathlib import Path
 from google.protobuf.message import DecodeError
 
 from swarmd import api
-from swarmd.logs import fields, get_logger
+from swarmd.common.logs import fields, get_logger
 from swarmd.state.state_dir import make_directory, remove_file, replace_file
 
 log = get_logger(__name__)

@@ -8,13 +8,13 @@ from random import Random
 from typing import Final, Self
 
 from swarmd import api
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
-from swarmd.csi import convert
-from swarmd.csi.driver import Drivers
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError, UnavailableError
-from swarmd.logs import fields, get_logger
+from swarmd.features.csi import convert
+from swarmd.features.csi.driver import Drivers
 from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.session.assignments import VolumeChanges

@@ -15,7 +15,7 @@ from contextlib import ExitStack, closing
 from typing import Final
 
 from swarmd.api.networking.sockets import Address, UnixAddress
-from swarmd.system import trusted_paths
+from swarmd.system.files import trusted_paths
 from workers.agent.executors.health import Processes
 from workers.agent.tasks.probes import ownership
 from workers.agent.tasks.probes.connections import new_socket

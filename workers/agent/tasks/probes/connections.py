@@ -16,7 +16,8 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.api.lifecycle.health_checks import PACKET_MARK
-from swarmd.system import libc, namespaces
+from swarmd.system import libc
+from swarmd.system.sandbox import namespaces
 from workers.agent.executors.docker.processes import network_namespace
 from workers.agent.executors.health import Processes
 from workers.agent.tasks.probes import ownership

@@ -9,7 +9,7 @@ from typing import Final
 
 import psutil
 
-from swarmd.system.proc_sockets import bound_sockets, open_files
+from swarmd.system.network.proc_sockets import bound_sockets, open_files
 from workers.agent.executors.health import Processes
 from workers.agent.executors.supervisor.cgroup import members_of
 from workers.agent.executors.supervisor.leftovers import find_processes

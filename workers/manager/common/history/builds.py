@@ -10,13 +10,14 @@ from collections.abc import Iterator
 from itertools import pairwise
 from typing import Final
 
-from swarmd import api, docker_objects
+from swarmd import api
 from swarmd.api import labels, services, tasks, times
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote
 from swarmd.api.releases import _builds, canaries, revisions
 from swarmd.api.replicas.releases import has_release
 from swarmd.api.settings import kinds
+from swarmd.features import docker_objects
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.history import recording, records, service_history, stack_history
 

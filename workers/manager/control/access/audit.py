@@ -11,9 +11,9 @@ from grpc import aio
 from swarmd.api.protos.access_pb2 import RecordRefusalRequest
 from swarmd.api.protos.access_pb2_grpc import AccessStub
 from swarmd.api.protos.exec_pb2 import LastCommand
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.forward import Leader
 from swarmd.rpc.throttling import TokenBucket
 from swarmd.store import Store, WriteTx

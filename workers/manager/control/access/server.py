@@ -6,13 +6,14 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api.grants import LIMITS_FEATURE, outdated_error
 from swarmd.api.protos import access_pb2 as pb
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.access_pb2_grpc import AccessServicer
 from swarmd.api.protos.exec_pb2 import LastCommand
 from swarmd.api.settings import kinds
+from swarmd.common import ids
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc.authorize import get_caller
 from swarmd.store import ReadTx, Store, WriteTx, by

@@ -4,9 +4,9 @@ import asyncio
 from typing import Final
 
 from swarmd.api.protos.access_pb2 import Grant
+from swarmd.common.logs import fields, get_logger
 from swarmd.config import NodeConfig, engine_api_sockets, user_socket
 from swarmd.errors import CannotBootError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.server import Server
 from swarmd.store import Select, Store, Watcher
 

@@ -11,11 +11,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.protos.artifacts_pb2 import UploadCopy
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import AlreadyExistsError, SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.store import Select, Store, Updated, Watcher
 from swarmd.store.events import Change
 from workers.manager.features.artifacts.peers import Peers

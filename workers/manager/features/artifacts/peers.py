@@ -11,9 +11,9 @@ from grpc import aio
 from swarmd import api
 from swarmd.api.protos import artifacts_pb2 as pb
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactsStub
-from swarmd.artifacts.limits import STALL_SECONDS
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 from swarmd.errors import UnavailableError
+from swarmd.features.artifacts.limits import STALL_SECONDS
 from swarmd.rpc.channel import dial_manager
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT

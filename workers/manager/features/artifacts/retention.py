@@ -15,7 +15,7 @@ from swarmd.api.protos.artifacts_pb2 import (
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactRetentionServicer
 from swarmd.api.releases import artifacts
 from swarmd.api.runtime import images
-from swarmd.concurrency import iter_cooperatively
+from swarmd.common.concurrency import iter_cooperatively
 from swarmd.errors import NotLeaderError
 from swarmd.store import ReadTx, Store, WriteTx, by
 from workers.manager.common import cluster_settings

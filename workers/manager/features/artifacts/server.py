@@ -11,10 +11,10 @@ from swarmd.api import tasks
 from swarmd.api.protos import artifacts_pb2 as pb
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactsServicer
 from swarmd.api.releases import artifact_sources, artifacts
-from swarmd.artifacts import formats, limits
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
+from swarmd.common.logs import get_logger
 from swarmd.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError, SwarmError
-from swarmd.logs import get_logger
+from swarmd.features.artifacts import formats, limits
 from swarmd.rpc.authorize import get_caller
 from swarmd.rpc.forward import REPLICATION_POLL_SECONDS, REPLICATION_POLLS
 from swarmd.store import Store
@@ -147,7 +147,7 @@ class ArtifactsApi(ArtifactsServicer):
         self, source: artifact_sources.Source, secret: bytes | None
     ) -> Iterator[pb.ResolveArtifactResponse]:
         """Yield the progress of a download at intervals, and finally its digest. Blocks."""
-        from swarmd.artifacts import download  # noqa: PLC0415 - most managers never need HTTP
+        from swarmd.features.artifacts import download  # noqa: PLC0415 - most managers never need HTTP
 
         credentials = {} if secret is None else download.credential_headers(secret)
         digest, header, reported_at = hashlib.sha256(), b"", self._clock.monotonic()

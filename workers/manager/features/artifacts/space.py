@@ -16,14 +16,14 @@ from swarmd import api
 from swarmd.api.protos.artifacts_pb2 import DiscardUploadRequest, SpaceRequest
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactRetentionStub
 from swarmd.api.releases import artifact_sources, artifacts
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import dial_control
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.node_calls import call_node
 from swarmd.store import Committed, Select, Store, Updated, Watcher
-from swarmd.system.disk_space import RESERVED_BYTES, DiskSpace, Room
+from swarmd.system.files.disk_space import RESERVED_BYTES, DiskSpace, Room
 from workers.manager.features.artifacts import retention
 
 log = get_logger(__name__)

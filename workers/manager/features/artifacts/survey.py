@@ -6,8 +6,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.protos.artifacts_pb2 import UploadCopy, UploadStatus
-from swarmd.clock import Clock
-from swarmd.concurrency import sleep_aligned
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import sleep_aligned
 from swarmd.errors import SwarmError
 from swarmd.store import Store
 from workers.manager.features.artifacts.peers import Peers

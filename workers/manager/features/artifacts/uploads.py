@@ -11,13 +11,13 @@ from typing import Final
 
 from swarmd.api.protos.artifacts_pb2 import DownloadResponse, UploadCopy, UploadRequest
 from swarmd.api.releases import artifact_sources, artifacts
-from swarmd.artifacts import limits
-from swarmd.artifacts.incoming import PARTIAL_SUFFIX, IncomingFile
-from swarmd.artifacts.limits import ArtifactError, NoSpaceError
-from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import time_limit
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import AlreadyExistsError, InvalidArgumentError, NotFoundError, UnavailableError
-from swarmd.logs import fields, get_logger
+from swarmd.features.artifacts import limits
+from swarmd.features.artifacts.incoming import PARTIAL_SUFFIX, IncomingFile
+from swarmd.features.artifacts.limits import ArtifactError, NoSpaceError
 from swarmd.state.state_dir import make_directory
 from swarmd.store import Store
 from workers.manager.features.artifacts.retention import find_uploads

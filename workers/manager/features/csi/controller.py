@@ -5,9 +5,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.protos import csi_pb2 as csi
-from swarmd.csi import convert
-from swarmd.csi.driver import Drivers
 from swarmd.errors import FailedPreconditionError, Status, SwarmError
+from swarmd.features.csi import convert
+from swarmd.features.csi.driver import Drivers
 from swarmd.store import Store
 
 # These statuses guarantee that the plugin did not create the volume.

@@ -7,12 +7,12 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
-from swarmd.csi.driver import Drivers
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError, UnavailableError
-from swarmd.logs import fields, get_logger
+from swarmd.features.csi.driver import Drivers
 from swarmd.store import (
     Created,
     Deleted,

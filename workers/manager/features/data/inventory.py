@@ -13,7 +13,7 @@ from swarmd.api.protos.data_pb2 import (
     ReportDataRequest,
 )
 from swarmd.api.runtime import data_stamps, replica_data
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.common.placement import affinity, data_homes, data_records

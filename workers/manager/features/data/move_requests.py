@@ -2,11 +2,12 @@
 
 from random import Random
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import nodes, services
 from swarmd.api.protos.data_pb2 import DataMove, MoveDataRequest, ReplicaData
 from swarmd.api.runtime import replica_data
-from swarmd.clock import Clock
+from swarmd.common import ids
+from swarmd.common.clock import Clock
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.common.placement import affinity, data_homes, data_records, data_targets

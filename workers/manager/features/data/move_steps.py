@@ -20,7 +20,7 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import moves
 from swarmd.api.protos.data_pb2 import DataMove, ReplicaData
 from swarmd.api.runtime import replica_data
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.errors import FailedPreconditionError
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.common.placement import data_records

@@ -15,10 +15,10 @@ from swarmd.api import nodes
 from swarmd.api.protos.data_pb2 import DataCall, DataMove, DataStamp, ReplicaData
 from swarmd.api.runtime import replica_data
 from swarmd.api.settings import kinds
-from swarmd.clock import Clock
-from swarmd.concurrency import background, first_of
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import background, first_of
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import FailedPreconditionError, SwarmError, UnimplementedError
-from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Select, Store, WriteTx, by
 from swarmd.store.watch import WatchOverflowError
 from workers.manager.common.placement import data_records

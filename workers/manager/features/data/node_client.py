@@ -6,7 +6,7 @@ from typing import Final
 
 from swarmd.api.protos.data_pb2 import DataCall, DataDirectory, DataMove
 from swarmd.api.runtime import replica_data
-from swarmd.concurrency import background, time_limit
+from swarmd.common.concurrency import background, time_limit
 from swarmd.errors import UnavailableError
 from swarmd.rpc.node_calls import decode
 from workers.manager.relays.node_calls.server import Call, NodeCallRelay

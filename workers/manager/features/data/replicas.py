@@ -3,13 +3,14 @@
 from collections.abc import Iterable
 from random import Random
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.data_pb2 import DataStamp, ReplicaData
 from swarmd.api.runtime import replica_data
 from swarmd.api.settings import kinds, options
-from swarmd.clock import Clock
+from swarmd.common import ids
+from swarmd.common.clock import Clock
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common import slots
 from workers.manager.common.placement import affinity, data_records

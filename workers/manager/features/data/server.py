@@ -26,8 +26,8 @@ from swarmd.api.protos.data_pb2 import (
 from swarmd.api.protos.data_pb2_grpc import DataServicer
 from swarmd.api.runtime import replica_data
 from swarmd.api.settings import kinds
-from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import time_limit
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError, SwarmError
 from swarmd.rpc.authorize import get_caller
 from swarmd.store import Store, by

@@ -16,8 +16,8 @@ from swarmd.api.protos.discovery_pb2 import (
     FoundTask,
 )
 from swarmd.api.protos.discovery_pb2_grpc import DiscoveryServicer
-from swarmd.clock import Clock
-from swarmd.concurrency import Changes
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Changes
 from swarmd.store import Committed, Deleted, Event, Select, Store, Watcher
 from workers.manager.common.guard import Guard
 from workers.manager.features.discovery import records

@@ -6,8 +6,8 @@ from swarmd.api.lifecycle import one_off
 from swarmd.api.protos.exec_pb2 import ExecRequest, LastCommand
 from swarmd.api.protos.node_calls_pb2 import CallFrame
 from swarmd.api.runtime import exec_requests
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import NotFoundError, PermissionDeniedError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.node_calls import decode
 from swarmd.security.identity import Caller
 from swarmd.store import ReadTx, Store, WriteTx

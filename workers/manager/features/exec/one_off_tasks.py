@@ -6,16 +6,17 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import networks, nodes, times
 from swarmd.api.lifecycle import one_off
 from swarmd.api.protos.exec_pb2 import RunOneOffRequest, RunOneOffResponse
 from swarmd.api.protos.exec_pb2_grpc import OneOffTasksServicer
 from swarmd.api.settings import kinds
-from swarmd.clock import Clock
-from swarmd.concurrency import iter_cooperatively
+from swarmd.common import ids
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import iter_cooperatively
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import FailedPreconditionError, NotFoundError, SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.store import Select, Store, WriteTx
 from workers.manager.common.placement import colocation, fit
 from workers.manager.features.exec import access

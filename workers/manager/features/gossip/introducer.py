@@ -11,10 +11,10 @@ from typing import Final
 from swarmd import api
 from swarmd.api import networks, nodes
 from swarmd.api.networking import addresses
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import time_limit, wait_event
-from swarmd.logs import fields, get_logger
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import time_limit, wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.store import ReadTx, Select, Store, Updated, Watcher
 from swarmd.store.events import CHANGES, Change
 from workers.manager.features.gossip import messages

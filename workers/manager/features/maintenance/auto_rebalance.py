@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api.settings import options
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.store import AnyChange, Created, Deleted, Select, Store, Updated
 from workers.manager.common.loop import MonotonicLoop
 from workers.manager.common.placement import colocation

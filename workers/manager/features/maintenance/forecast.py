@@ -17,7 +17,7 @@ from swarmd.api.lifecycle import dependencies, node_loss, stopping
 from swarmd.api.protos.data_pb2 import ReplicaData
 from swarmd.api.protos.maintenance_pb2 import PlanRequest, PlanResponse, TaskChange
 from swarmd.api.task_labels import TaskLabel
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, Store, WriteTx, by
 from swarmd.store.backend import Row

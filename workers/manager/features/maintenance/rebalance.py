@@ -19,7 +19,7 @@ from swarmd.api import defaults, nodes, services, tasks
 from swarmd.api.lifecycle import moves
 from swarmd.api.protos.maintenance_pb2 import RebalanceResponse, TaskChange
 from swarmd.api.scheduling.engines import engine_of
-from swarmd.concurrency import iter_cooperatively
+from swarmd.common.concurrency import iter_cooperatively
 from swarmd.store import ReadTx, Store, WriteTx
 from workers.manager.common.placement import affinity, colocation, constraints, local_data
 from workers.manager.common.placement.dirty import is_dirty

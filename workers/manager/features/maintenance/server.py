@@ -25,7 +25,7 @@ from swarmd.api.protos.maintenance_pb2 import (
 from swarmd.api.protos.maintenance_pb2_grpc import MaintenanceServicer
 from swarmd.api.scheduling import pairs
 from swarmd.api.settings import kinds
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.errors import (
     FailedPreconditionError,
     InvalidArgumentError,

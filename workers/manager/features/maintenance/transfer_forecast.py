@@ -9,7 +9,7 @@ from swarmd.api.protos.maintenance_pb2 import TaskChange, TransferResponse
 from swarmd.api.replicas import traits
 from swarmd.api.runtime import anonymous_volumes
 from swarmd.api.scheduling import pairs
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.store import ReadTx, Store, WriteTx
 from workers.manager.features.maintenance import forecast
 from workers.manager.orchestrators import transfers

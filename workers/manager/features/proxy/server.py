@@ -26,8 +26,8 @@ from swarmd.api.protos.proxy_pb2 import (
 )
 from swarmd.api.protos.proxy_pb2_grpc import ProxyServicer
 from swarmd.api.settings import kinds, options
-from swarmd.clock import Clock
-from swarmd.concurrency import Changes, Watched, background
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import Changes, Watched, background
 from swarmd.errors import FailedPreconditionError, OutOfSequenceError
 from swarmd.rpc.authorize import get_caller
 from swarmd.store import ReadTx, Select, Store, Updated, Watcher, WriteTx

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from cryptography import x509
 
-from swarmd.logs import fields, get_logger
+from swarmd.common.logs import fields, get_logger
 from swarmd.security.certificates import PUBLIC_FILE, NodeCertificates
 from swarmd.state.state_dir import StateDir, replace_file
 

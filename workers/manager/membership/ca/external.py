@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from swarmd import api
-from swarmd.logs import fields, get_logger
+from swarmd.common.logs import fields, get_logger
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.external_ca import ExternalCA
 from swarmd.security.root_ca import RootCA, normalize_pem

@@ -6,10 +6,10 @@ from random import Random
 from types import TracebackType
 from typing import Final, Self
 
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 
 log = get_logger(__name__)
 

@@ -15,11 +15,11 @@ from typing import Final
 from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.protos.ca_pb2_grpc import NodeCAStub
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError, UnavailableError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.forward import Leader, translate_leader_errors
 from swarmd.security.certificates import (
     BadCertificateError,

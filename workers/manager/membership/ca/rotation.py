@@ -16,10 +16,10 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.security import join_tokens
 from swarmd.security.certificates import encode_issuer, parse_chain
 from swarmd.security.root_ca import digest

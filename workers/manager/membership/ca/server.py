@@ -9,6 +9,8 @@ from swarmd import api
 from swarmd.api.enums import enum_name
 from swarmd.api.nodes import why_too_old
 from swarmd.api.protos.ca_pb2_grpc import CAServicer, NodeCAServicer
+from swarmd.common.ids import new_id
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import (
     AlreadyExistsError,
     FailedPreconditionError,
@@ -16,8 +18,6 @@ from swarmd.errors import (
     NotFoundError,
     UnavailableError,
 )
-from swarmd.ids import new_id
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.authorize import get_caller
 from swarmd.security import join_tokens
 from swarmd.security.identity import MANAGER

@@ -9,10 +9,10 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import CorruptStateError, NotFoundError, SwarmError, UnavailableError
-from swarmd.logs import fields, get_logger
 from swarmd.security.certificates import (
     BadCertificateError,
     check_chain,

@@ -17,9 +17,9 @@ from grpc import aio
 from swarmd import api
 from swarmd.api.protos.quorum_pb2 import MeetRequest, MeetResponse
 from swarmd.api.protos.quorum_pb2_grpc import QuorumStub
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import dial_manager
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state.quorum_file import QuorumFile, change

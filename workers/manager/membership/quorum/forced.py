@@ -4,7 +4,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes
-from swarmd.logs import fields, get_logger
+from swarmd.common.logs import fields, get_logger
 from swarmd.state.quorum_file import FORCED
 from swarmd.store import Store, WriteTx, by
 from workers.manager.membership.quorum.addresses import AddressBook

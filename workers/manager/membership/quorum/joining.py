@@ -9,8 +9,9 @@ from grpc import aio
 
 from swarmd.api.protos.quorum_pb2 import JoinQuorumRequest, JoinQuorumResponse
 from swarmd.api.protos.quorum_pb2_grpc import QuorumStub
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import (
     CannotBootError,
     FailedPreconditionError,
@@ -20,7 +21,6 @@ from swarmd.errors import (
     SwarmError,
     UnavailableError,
 )
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import dial_manager
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.forward import translate_leader_errors

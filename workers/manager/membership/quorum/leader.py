@@ -5,8 +5,8 @@ from typing import Final
 import grpc
 from grpc import aio
 
-from swarmd.clock import Clock
-from swarmd.concurrency import OwnedTasks, wait_any
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import OwnedTasks, wait_any
 from swarmd.errors import NotLeaderError, UnavailableError
 from swarmd.rpc.channel import dial_manager
 from swarmd.rpc.forward import LEADER_TIMEOUT_SECONDS

@@ -8,9 +8,9 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api.protos.ca_pb2_grpc import NodeCAStub
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import UnavailableError
 from swarmd.ipc.messages import CertificateRenewed, Quorum, UnlockKey, Up
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import dial_manager
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.security import data_key

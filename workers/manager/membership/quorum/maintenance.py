@@ -17,9 +17,9 @@ from random import Random
 from typing import Final
 
 from swarmd.api.protos import etcd_pb2 as etcd
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.store import Store
 from swarmd.store.etcd import EtcdClient
 from swarmd.store.quota import QuotaLevel, QuotaUsage, backend_quota_bytes

@@ -11,9 +11,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.protos import etcd_pb2 as etcd
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import FailedPreconditionError, NotLeaderError, SwarmError, UnavailableError
-from swarmd.logs import fields, get_logger
 from swarmd.store import Lease, Store, by
 from swarmd.store.etcd import EtcdClient
 from swarmd.store.etcd.shared_keys import SharedKeys

@@ -13,11 +13,11 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import time_limit
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.ipc.messages import Quorum, Up
-from swarmd.logs import fields, get_logger
 from swarmd.security import data_key
 from swarmd.state.quorum_file import MOVING, QuorumFile, change, discard
 from swarmd.state.state_dir import StateDir, make_directory

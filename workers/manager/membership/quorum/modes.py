@@ -11,11 +11,11 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import CannotBootError, FailedPreconditionError, SwarmError, UnavailableError
 from swarmd.ipc.messages import Up
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.etcd_handover import HANDOVER_SOCKET
 from swarmd.security import data_key
 from swarmd.security.certificates import NodeCertificates

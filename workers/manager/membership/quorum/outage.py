@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.security.certificates import NodeCertificates
 from workers.manager.membership.quorum.addresses import AddressBook, exchange_addresses
 

@@ -11,10 +11,10 @@ from typing import Final
 from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.enums import enum_name
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.store import Select, Store, Updated, Watcher, WriteTx
 from swarmd.store.events import Change
 from workers.manager.membership.quorum.members import Membership, check_removable

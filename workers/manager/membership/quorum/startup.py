@@ -8,12 +8,12 @@ from pathlib import Path
 from random import Random
 from typing import NoReturn
 
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, ResourceExhaustedError, UnavailableError
 from swarmd.ipc.messages import Quorum, Up
-from swarmd.logs import fields, get_logger
 from swarmd.security import data_key
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
@@ -23,7 +23,7 @@ from swarmd.state.state_dir import StateDir
 from swarmd.store.etcd import EtcdBackend, EtcdClient, EtcdLease
 from swarmd.store.sqlite_file import append_suffix
 from swarmd.system.etcd_program import require_etcd
-from swarmd.system.flushing import flush
+from swarmd.system.files.flushing import flush
 from workers.manager.membership.quorum.addresses import AddressBook
 from workers.manager.membership.quorum.disk import check_disk_space
 from workers.manager.membership.quorum.joining import (

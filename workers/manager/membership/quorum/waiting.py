@@ -14,11 +14,11 @@ from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.protos.local_store_pb2 import GetOwnPayloadsRequest, GetOwnPayloadsResponse
 from swarmd.api.protos.local_store_pb2_grpc import LocalStoreServicer
-from swarmd.clock import Clock
-from swarmd.concurrency import first_of
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import first_of
+from swarmd.common.logs import fields, get_logger
 from swarmd.config import NodeConfig
 from swarmd.errors import SwarmError, UnavailableError
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.authorize import Authorizer, get_caller
 from swarmd.rpc.etcd_handover import HANDOVER_SOCKET
 from swarmd.rpc.server import make_server

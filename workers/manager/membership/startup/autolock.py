@@ -16,10 +16,10 @@ from pathlib import Path
 from random import Random
 
 from swarmd import api
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.security import data_key, key_file, unlock_key
 from swarmd.security.encryption import RecordCipher
 from swarmd.security.identity import MANAGER

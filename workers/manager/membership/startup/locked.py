@@ -13,12 +13,12 @@ from typing import Any
 
 from swarmd.api.protos.autolock_pb2 import UnlockRequest, UnlockResponse
 from swarmd.api.protos.autolock_pb2_grpc import AutolockServicer
-from swarmd.clock import Clock
-from swarmd.concurrency import first_of
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import first_of
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import FailedPreconditionError, PermissionDeniedError
 from swarmd.ipc.messages import Locked, UnlockKey
 from swarmd.ipc.parent_link import ParentLink
-from swarmd.logs import fields, get_logger
 from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.server import make_server
 from swarmd.security import key_file, unlock_key

@@ -4,9 +4,9 @@ import contextlib
 from pathlib import Path
 
 from swarmd import api
+from swarmd.common.logs import fields, get_logger
 from swarmd.config import NodeConfig
 from swarmd.ipc.messages import Status
-from swarmd.logs import fields, get_logger
 from swarmd.security.certificates import BadCertificateError, parse_chain
 from swarmd.store import Store, get_cluster
 

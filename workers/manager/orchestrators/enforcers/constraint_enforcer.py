@@ -12,9 +12,9 @@ from swarmd import api
 from swarmd.api import nodes, tasks
 from swarmd.api.scheduling import resources
 from swarmd.api.task_labels import TaskLabel
-from swarmd.clock import Clock
-from swarmd.concurrency import iter_cooperatively
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import iter_cooperatively
+from swarmd.common.logs import fields, get_logger
 from swarmd.store import ReadTx, Select, Store, Updated, Watcher, by
 from workers.manager.common.guard import Guard
 from workers.manager.common.placement import fit

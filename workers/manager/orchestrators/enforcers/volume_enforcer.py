@@ -4,8 +4,8 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.clock import Clock
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.store import ReadTx, Select, Store, Updated, Watcher, by
 from workers.manager.orchestrators.enforcers.rejections import Rejections, should_run
 

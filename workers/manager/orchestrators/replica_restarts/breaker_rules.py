@@ -24,7 +24,7 @@ from swarmd.api.lifecycle import task_restarts
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
-from swarmd.backoff import Backoff
+from swarmd.common.backoff import Backoff
 from workers.manager.common.slots import Key, key
 
 FAILURE_THRESHOLD: Final = 5

@@ -16,8 +16,8 @@ from swarmd.api.lifecycle import breakers
 from swarmd.api.lifecycle.task_restarts import max_delay
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.task_labels import TaskLabel
-from swarmd.clock import Clock
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 from swarmd.store import (
     AnyChange,
     Created,

@@ -8,9 +8,9 @@ from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle.moves import Reason
-from swarmd.concurrency import iter_cooperatively
+from swarmd.common.concurrency import iter_cooperatively
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import FailedPreconditionError
-from swarmd.logs import fields, get_logger
 from swarmd.store import AnyChange, Select, Updated, WriteTx, by
 from workers.manager.common.loop import Loop
 from workers.manager.orchestrators import moves

@@ -10,7 +10,7 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import conditions, nodes, services, tasks
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import breakers
@@ -19,7 +19,8 @@ from swarmd.api.networking import domains
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.scheduling import pairs
 from swarmd.api.task_labels import TaskLabel
-from swarmd.clock import Clock
+from swarmd.common import ids
+from swarmd.common.clock import Clock
 from swarmd.store import (
     AnyChange,
     Deleted,

@@ -16,7 +16,7 @@ from swarmd.api.protos.governor_pb2 import (
 )
 from swarmd.api.protos.governor_pb2_grpc import GovernorServicer
 from swarmd.api.task_labels import TaskLabel
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.errors import InvalidArgumentError, SwarmError
 from swarmd.store import ReadTx, Store, by
 from workers.manager.orchestrators import manual_starts

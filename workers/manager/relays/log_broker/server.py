@@ -6,11 +6,12 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.logbroker_pb2_grpc import LogBrokerServicer, LogsServicer
-from swarmd.clock import Clock
-from swarmd.concurrency import OwnedTasks
+from swarmd.common import ids
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import OwnedTasks
 from swarmd.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
 from swarmd.rpc.authorize import get_caller
 from swarmd.store import Deleted, Select, Store, Updated, Watcher

@@ -12,13 +12,14 @@ from functools import partial
 from random import Random
 from typing import Any, Final, Self
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.protos.node_calls_pb2 import CallFrame, WatchCallsRequest, WatchCallsResponse
 from swarmd.api.protos.node_calls_pb2_grpc import NodeCallsServicer
 from swarmd.api.settings import kinds
-from swarmd.clock import Clock
-from swarmd.concurrency import OwnedTasks
+from swarmd.common import ids
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import OwnedTasks
 from swarmd.errors import (
     InvalidArgumentError,
     NotFoundError,

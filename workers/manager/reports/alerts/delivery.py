@@ -10,11 +10,11 @@ from swarmd.api import times
 from swarmd.api.protos.alerts_pb2 import AlertDelivery
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.settings.cluster_settings import AlertFormat
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import wait_event
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.store import Created, ReadTx, Select, Store, Watcher, WriteTx
 from workers.manager.common import cluster_settings
 from workers.manager.common.guard import Guard

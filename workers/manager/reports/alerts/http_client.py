@@ -13,8 +13,9 @@ from urllib.parse import SplitResult, unquote, unquote_plus, unquote_to_bytes
 
 import h11
 
-from swarmd import __version__, https, masking
-from swarmd.concurrency import time_limit
+from swarmd import __version__
+from swarmd.common import https, masking
+from swarmd.common.concurrency import time_limit
 from workers.manager.reports.alerts.text import single_line
 
 ProtocolError: Final = h11.ProtocolError

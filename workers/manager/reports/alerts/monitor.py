@@ -8,7 +8,7 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api import nodes, times
 from swarmd.api.lifecycle import task_restarts
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
@@ -20,10 +20,11 @@ from swarmd.api.replicas import failures, slots
 from swarmd.api.replicas.state import STALL_SECONDS
 from swarmd.api.replicas.summary import Summary
 from swarmd.api.scheduling import node_problems
-from swarmd.clock import Clock
-from swarmd.concurrency import first_of, wait_event
+from swarmd.common import ids
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import first_of, wait_event
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.store import Committed, Deleted, Event, Select, Store, Updated, Watcher, WriteTx
 from workers.manager.common import cluster_settings
 from workers.manager.common.guard import Guard, SkippedError

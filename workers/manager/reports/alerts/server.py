@@ -4,7 +4,6 @@ import asyncio
 from random import Random
 from typing import Any
 
-from swarmd import ids
 from swarmd.api import times
 from swarmd.api.protos.alerts_pb2 import (
     Alert,
@@ -15,7 +14,8 @@ from swarmd.api.protos.alerts_pb2 import (
     TestAlertResponse,
 )
 from swarmd.api.protos.alerts_pb2_grpc import AlertsServicer
-from swarmd.clock import Clock
+from swarmd.common import ids
+from swarmd.common.clock import Clock
 from swarmd.errors import FailedPreconditionError
 from swarmd.store import Store
 from workers.manager.reports.alerts import delivery, notices

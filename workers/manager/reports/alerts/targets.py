@@ -17,8 +17,8 @@ from http import HTTPStatus
 from typing import Final
 from urllib.parse import urlsplit
 
-from swarmd import masking
-from swarmd.concurrency import time_limit
+from swarmd.common import masking
+from swarmd.common.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.system import libc
 

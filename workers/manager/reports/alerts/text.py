@@ -3,8 +3,8 @@
 import re
 from typing import Final
 
-from swarmd import masking
 from swarmd.api import conditions, times
+from swarmd.common import masking
 
 _MAX_CHARS: Final = 4096
 _BRACKETS: Final = str.maketrans("<>", "\u2039\u203a")

@@ -16,7 +16,7 @@ from swarmd.api.protos.condition_pb2 import (
 )
 from swarmd.api.protos.condition_pb2_grpc import ConditionServicer
 from swarmd.api.scheduling.vitals import Vitals
-from swarmd.clock import Clock
+from swarmd.common.clock import Clock
 from swarmd.security.certificates import BadCertificateError, parse_chain
 from swarmd.store import Store, get_cluster
 from workers.manager.membership.lag import Lag

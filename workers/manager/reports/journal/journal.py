@@ -7,16 +7,17 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
-from swarmd import api, ids
+from swarmd import api
 from swarmd.api.protos.condition_pb2 import LastBackup
 from swarmd.api.protos.exec_pb2 import LastCommand
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalEntry, JournalPage
-from swarmd.backoff import Backoff
-from swarmd.clock import Clock
-from swarmd.concurrency import time_limit
+from swarmd.common import ids
+from swarmd.common.backoff import Backoff
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import time_limit
+from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.logs import fields, get_logger
 from swarmd.store import Committed, Event, ReadTx, Select, Store, WatchOverflowError, WriteTx
 from workers.manager.common.guard import Guard, is_fault
 from workers.manager.reports.journal import cluster_notes, event_notes, task_notes

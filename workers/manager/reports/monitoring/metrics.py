@@ -21,7 +21,7 @@ from swarmd.api.networking import network_addresses
 from swarmd.api.replicas.failures import is_restart
 from swarmd.api.replicas.summary import Summary
 from swarmd.api.scheduling import node_problems
-from swarmd.concurrency import iter_cooperatively
+from swarmd.common.concurrency import iter_cooperatively
 from swarmd.store import Created, Deleted, ReadTx, Select, Store, Updated, Watcher, by
 from workers.common.metrics import TaskCollector, create_app
 from workers.common.wsgi import App

@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from swarmd.clock import Clock
-from swarmd.logs import fields, get_logger
+from swarmd.common.clock import Clock
+from swarmd.common.logs import fields, get_logger
 
 log = get_logger(__name__)
 _POLL_SECONDS: Final = 2.0

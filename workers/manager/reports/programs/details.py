@@ -13,7 +13,7 @@ from swarmd.api.protos.programs_pb2 import OutputLine, Program
 from swarmd.api.protos.stats_pb2 import StatsRequest, StatsResponse, TaskStats
 from swarmd.api.replicas.summary import Summary
 from swarmd.api.runtime import images
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.rpc import task_stats
 from swarmd.rpc.node_calls import decode

@@ -18,12 +18,12 @@ from swarmd.api.protos.states_pb2 import ListStatesRequest, ServiceState
 from swarmd.api.replicas.messages import is_tied, program, select
 from swarmd.api.replicas.state import Replica
 from swarmd.api.replicas.summary import Summary
-from swarmd.clock import Clock
-from swarmd.concurrency import iter_cooperatively
+from swarmd.common.clock import Clock
+from swarmd.common.concurrency import iter_cooperatively
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, UnknownNameError
 from swarmd.rpc.sockets import user_name
 from swarmd.store import Store, by
-from swarmd.system.endpoint_variables import is_endpoint
+from swarmd.system.service_managers.endpoint_variables import is_endpoint
 from workers.manager.control.access.permissions import Permissions, stack_of
 from workers.manager.relays.log_tails import SubscribeLogs
 from workers.manager.relays.node_calls.server import NodeCallRelay

@@ -11,8 +11,8 @@ from typing import Any, Final
 import click
 
 from swarmd.api.settings.options import OPTIONS, Option, Scope
-from swarmd.command_line.click_extensions import option_group
-from swarmd.command_line.timeouts import OPTIONAL_TIMEOUT
+from swarmd.ctl.command_line.click_extensions import option_group
+from swarmd.ctl.command_line.timeouts import OPTIONAL_TIMEOUT
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.values import PairStrings, Strings
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.system import memory_directory as memory
+from swarmd.system.files import memory_directory as memory
 from tests.support import builders
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import RejectedError

@@ -14,11 +14,11 @@ import pytest
 
 from swarmd import api
 from swarmd.api.runtime import host_tasks
-from swarmd.clock import SystemClock
+from swarmd.common.clock import SystemClock
 from swarmd.errors import InvalidArgumentError
 from swarmd.state.state_dir import StateDir
 from swarmd.state.unit_view import UnitView
-from swarmd.system import external_rotation, trusted_paths
+from swarmd.system.files import external_rotation, trusted_paths
 from tests.support import builders
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import PathCalls, TaskCalls

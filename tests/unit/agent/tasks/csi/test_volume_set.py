@@ -9,8 +9,8 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.clock import SystemClock
-from swarmd.csi.driver import Drivers
+from swarmd.common.clock import SystemClock
+from swarmd.features.csi.driver import Drivers
 from tests.fakes.csi_driver import CsiDriver
 from tests.support import builders
 from workers.agent.executors.errors import TemporaryError

@@ -8,8 +8,8 @@ from random import Random
 from typing import Any
 
 from swarmd import api
-from swarmd.clock import SystemClock
-from swarmd.csi.driver import Drivers
+from swarmd.common.clock import SystemClock
+from swarmd.features.csi.driver import Drivers
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.csi_driver import CsiDriver
 from tests.support import builders, store_helpers

@@ -9,7 +9,7 @@ from swarmd.api.protos.data_pb2 import (
     DataDirectory,
     DataMove,
 )
-from swarmd.concurrency import background
+from swarmd.common.concurrency import background
 from swarmd.errors import (
     UnavailableError,
 )

@@ -12,7 +12,7 @@ import pytest
 from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.protos.proxy_pb2 import Domain, ProxySettings, RenewDomainRequest, Site, SiteTable
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, OutOfSequenceError
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock

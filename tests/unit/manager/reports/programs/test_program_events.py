@@ -8,7 +8,7 @@ from swarmd.api import times
 from swarmd.api.lifecycle import memory_restarts, switching
 from swarmd.api.protos.programs_pb2 import OutputLine
 from swarmd.api.replicas.summary import Summary
-from swarmd.concurrency import background
+from swarmd.common.concurrency import background
 from tests.unit.manager.deployments.stacks import Stacks, member, migration, report
 from workers.manager.common.facts import facts_of
 from workers.manager.relays.log_tails import likely_cause

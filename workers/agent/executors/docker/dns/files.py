@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from swarmd.concurrency import time_limit
+from swarmd.common.concurrency import time_limit
 from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.state.task_dirs import TaskDirs, on_disk
 from workers.agent.executors.docker.requirements import EngineFeatures

@@ -6,8 +6,8 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from swarmd.system import external_rotation, log_paths
-from swarmd.system.file_access import User
+from swarmd.system.files import external_rotation, log_paths
+from swarmd.system.files.file_access import User
 from workers.agent.executors.supervisor.rotating_log import split
 
 _RECHECK_SECONDS: Final = 1.0

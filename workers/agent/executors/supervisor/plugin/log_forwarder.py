@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from swarmd.system.file_access import User
+from swarmd.system.files.file_access import User
 from workers.agent.executors.supervisor.messages import LogTarget, ProgramSettings, link_user
 from workers.agent.executors.supervisor.plugin.log_file import LogFile
 from workers.agent.executors.supervisor.plugin.log_queue import QueuedLog

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from swarmd.system.memory_directory import lasting_parents
+from swarmd.system.files.memory_directory import lasting_parents
 from workers.agent.executors.supervisor.messages import ProgramSettings
 
 _CREDENTIALS: Final = struct.Struct("iII")  # struct ucred: PID, UID, GID

@@ -14,8 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from swarmd.system.files.trusted_paths import is_protected, open_directory
 from swarmd.system.trees import remove_entry
-from swarmd.system.trusted_paths import is_protected, open_directory
 from workers.agent.executors.supervisor.messages import ProgramSettings
 from workers.agent.executors.supervisor.plugin.work_queue import WorkQueue
 

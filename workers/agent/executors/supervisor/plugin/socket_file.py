@@ -13,7 +13,7 @@ import stat
 from collections.abc import Iterator
 from pathlib import Path
 
-from swarmd.system import trusted_paths
+from swarmd.system.files import trusted_paths
 
 
 class SocketFile:

@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterable
 from typing import Final
 
-from swarmd.system import proc_stat
+from swarmd.system.processes import proc_stat
 from workers.agent.executors.supervisor.plugin.dispatchers import Dispatchers
 
 _READ_BYTES: Final = 1 << 16

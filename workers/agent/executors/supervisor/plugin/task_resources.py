@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from swarmd.system.mount_plan import socket_rule
+from swarmd.system.sandbox.mount_plan import socket_rule
 from workers.agent.executors.supervisor.cgroup import CgroupTree, TaskCgroup
 from workers.agent.executors.supervisor.leftovers import (
     INSTANCE_VARIABLE,

@@ -19,8 +19,8 @@ from supervisor import events
 from supervisor.medusa.asyncore_25 import ExitNow
 from supervisor.states import ProcessStates, SupervisorStates
 
-from swarmd.system.endpoint_variables import ENDPOINT_VARIABLE, PLUGIN_VARIABLE
-from swarmd.system.supervisor_loop import run_loop
+from swarmd.system.service_managers.endpoint_variables import ENDPOINT_VARIABLE, PLUGIN_VARIABLE
+from swarmd.system.service_managers.supervisor_loop import run_loop
 from workers.agent.executors.supervisor.cgroup import CgroupTree
 from workers.agent.executors.supervisor.leftovers import sweep
 from workers.agent.executors.supervisor.messages import (

@@ -1,0 +1,1 @@
+"""The host's sockets, routes and name servers, and plain network I/O."""

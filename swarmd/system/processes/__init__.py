@@ -1,0 +1,1 @@
+"""Process settings, and what /proc and cgroups report about processes."""

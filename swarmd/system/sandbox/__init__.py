@@ -1,0 +1,1 @@
+"""The kernel features that confine a host process: namespaces, mounts and Landlock."""

@@ -1,0 +1,1 @@
+"""Interfaces to systemd and supervisord."""
