@@ -2,7 +2,7 @@
 
 import click
 
-from bench.figures import show
+from bench.harness.figures import show
 from bench.node import measure
 
 

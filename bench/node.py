@@ -6,8 +6,8 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from bench.daemon import POLL_INTERVAL, TIMEOUT, Daemon, daemon
-from bench.figures import Figure
+from bench.harness.daemon import POLL_INTERVAL, TIMEOUT, Daemon, daemon
+from bench.harness.figures import Figure
 from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.rpc.channel import dial_control

@@ -12,10 +12,10 @@ from typing import Final
 
 import click
 
-from tests.support.browser import Browser, browser, skip_reason
-from tests.support.dashboard import enable_dashboard, open_dashboard, row, wait_text
-from tests.support.namespaces import in_network_namespace
-from tests.support.networks import NetNode, lan
+from tests.support.host.namespaces import in_network_namespace
+from tests.support.network.networks import NetNode, lan
+from tests.support.servers.browser import Browser, browser, skip_reason
+from tests.support.servers.dashboard import enable_dashboard, open_dashboard, row, wait_text
 
 _DOCS: Final = Path(__file__).parent
 _SYSTEM_PATH: Final = "/usr/sbin:/usr/bin:/sbin:/bin"  # the example uses Debian's Python packages

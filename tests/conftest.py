@@ -13,7 +13,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from xdist.scheduler import LoadFileScheduling
 
-from tests.support import node_registry
+from tests.support.nodes import node_registry
 from tests.support.plugins.failure_summary import FailureSummary
 from tests.support.plugins.isolation import Isolation
 from tests.support.plugins.leftovers import Leftovers

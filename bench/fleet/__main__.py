@@ -9,11 +9,11 @@ from typing import Any
 
 import click
 
-from bench.daemon import Daemon
-from bench.figures import Figure, show
 from bench.fleet import Behaviour, Fleet, phases
 from bench.fleet.cluster import Cluster
-from bench.managers import SwarmdManagers, managers
+from bench.harness.daemon import Daemon
+from bench.harness.figures import Figure, show
+from bench.harness.managers import SwarmdManagers, managers
 from swarmd.rpc.wakeups import batch_grpc_events
 
 Phase = Callable[[Daemon, Cluster, Fleet], AsyncIterator[Figure]]

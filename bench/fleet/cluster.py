@@ -9,7 +9,7 @@ from typing import Any, Self
 import psutil
 from grpc import aio
 
-from bench.daemon import Daemon
+from bench.harness.daemon import Daemon
 from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.errors import OutOfSequenceError

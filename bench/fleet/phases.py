@@ -5,11 +5,11 @@ import statistics
 import time
 from collections.abc import AsyncIterator, Callable
 
-from bench.daemon import Daemon
-from bench.figures import Figure
 from bench.fleet.behaviour import Behaviour
 from bench.fleet.cluster import Cluster
 from bench.fleet.fleet import Fleet
+from bench.harness.daemon import Daemon
+from bench.harness.figures import Figure
 from swarmd import api
 
 UPDATE_REPLICAS = 1_000

@@ -27,7 +27,7 @@ from bench.supervisord.memory import compare_memory
 from bench.supervisord.priorities import compare_priorities
 from bench.supervisord.status import compare_status
 from swarmd.system.libc import LIBC
-from tests.support.namespaces import CLONE_NEWNET
+from tests.support.host.namespaces import CLONE_NEWNET
 from tests.support.paths import ROOT
 
 _DEVICES: Final = b"""\

@@ -13,10 +13,10 @@ from typing import Final
 
 import click
 
-from bench.daemon import TIMEOUT
+from bench.harness.daemon import TIMEOUT
 from bench.supervisord.cases import PIPE
 from bench.supervisord.managers import SLEEP, Program, Supervisord, run
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
 
 _PROGRAMS: Final = [Program(f"app{n}", f"echo >{PIPE} && exec {SLEEP}") for n in range(20)]
 

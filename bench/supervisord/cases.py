@@ -18,7 +18,7 @@ from typing import Final
 
 import psutil
 
-from bench.daemon import TIMEOUT
+from bench.harness.daemon import TIMEOUT
 from bench.supervisord.managers import SLEEP, Manager, Program, cpu_seconds
 from swarmd.api.lifecycle import task_restarts
 

@@ -10,7 +10,7 @@ from typing import Final
 import click
 import psutil
 
-from bench.daemon import TIMEOUT
+from bench.harness.daemon import TIMEOUT
 from bench.supervisord.managers import Manager, Program, Swarmd, running_supervisord, running_swarmd
 from swarmd.api.lifecycle import task_restarts
 

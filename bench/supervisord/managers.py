@@ -19,7 +19,7 @@ import psutil
 import yaml
 from supervisor.xmlrpc import SupervisorTransport
 
-from bench.daemon import TIMEOUT, Daemon, daemon, wait
+from bench.harness.daemon import TIMEOUT, Daemon, daemon, wait
 from swarmd.system.libc import LIBC
 
 SLEEP: Final = "sleep 100000"

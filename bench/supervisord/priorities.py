@@ -12,7 +12,7 @@ from typing import Final
 import click
 import psutil
 
-from bench.daemon import daemon
+from bench.harness.daemon import daemon
 from bench.supervisord.managers import SLEEP, Program, Supervisord, cpu_seconds
 
 _SIZES: Final = (200, 1000)

@@ -21,7 +21,7 @@ from swarmd.security.certificates import NodeCertificates, new_request
 from swarmd.security.identity import Identity
 from swarmd.security.root_ca import DEFAULT_EXPIRY_SECONDS, RootCA
 from swarmd.state.state_dir import StateDir
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
 from workers.agent.certificates.enrollment import Request, issue, wait_issued
 from workers.manager.__main__ import main
 

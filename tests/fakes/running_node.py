@@ -6,24 +6,15 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable
 from pathlib import Path
+
+from tests.support.host.polling import eventually
 
 PROGRAM = str(Path(__file__).with_name("node_program.py"))
 ROOT = str(Path(__file__).parent.parent.parent)
 DEFAULT_LIMITS = {"alive_period_seconds": 0.1}  # keeps production timeouts, for busy machines
 SHORT_TIMEOUTS = {"alive_seconds": 1.0, "orphan_seconds": 1.0}
 """Limits for tests in which a subprocess hangs."""
-
-
-def eventually(condition: Callable[[], object], seconds: float = 30.0) -> float:
-    """Poll until the condition is true and return the elapsed seconds. Fail on timeout."""
-    started = time.monotonic()
-    while not condition():
-        assert time.monotonic() - started < seconds, "timed out waiting for the condition"
-        time.sleep(0.01)
-    return time.monotonic() - started
 
 
 def is_alive(pid: int) -> bool:

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import RealNode
-from tests.support.disks import tmpfs_mounts
+from tests.support.faults.disks import tmpfs_mounts
+from tests.support.nodes.cluster import RealNode
 
 
 @pytest.fixture

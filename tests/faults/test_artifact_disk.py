@@ -4,8 +4,8 @@ import pytest
 
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
-from tests.support.artifact_server import tar_of
-from tests.support.cluster import wait
+from tests.support.nodes.cluster import wait
+from tests.support.servers.artifact_server import tar_of
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

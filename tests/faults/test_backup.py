@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from tests.support import builders
-from tests.support.cluster import RealNode, wait
-from tests.support.start_methods import start_program, wait_replaced
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.objects import builders
+from tests.support.versions.start_methods import start_program, wait_replaced
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(180)]
 

@@ -8,8 +8,8 @@ import pytest
 
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import RealNode
-from tests.support.releases import UpgradableNode, check_out, install_release
+from tests.support.nodes.cluster import RealNode
+from tests.support.versions.releases import UpgradableNode, check_out, install_release
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

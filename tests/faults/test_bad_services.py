@@ -11,8 +11,8 @@ import pytest
 
 from swarmd import api
 from tests.fakes.running_node import is_alive
-from tests.support import builders
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.objects import builders
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(120)]
 

@@ -9,8 +9,8 @@ import psutil
 import pytest
 
 from swarmd import api
-from tests.support.cluster import RealNode, wait
-from tests.support.networks import NetNode, lan
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -13,7 +13,7 @@ from grpc import aio
 from swarmd import api
 from swarmd.api.protos.ca_pb2_grpc import NodeCAStub
 from swarmd.rpc.channel import dial_to_join
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = [
     pytest.mark.faults,

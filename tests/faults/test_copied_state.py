@@ -5,8 +5,8 @@ import subprocess
 import pytest
 
 from swarmd.errors import ExitStatus
-from tests.support.cluster import RealNode, wait
-from tests.support.start_methods import copies, idle_command, start_program
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.versions.start_methods import copies, idle_command, start_program
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(180)]
 

@@ -5,16 +5,16 @@ import subprocess
 
 import pytest
 
-from tests.support.cluster import RealNode
+from tests.support.nodes.cluster import RealNode
+from tests.support.nodes.shell import Shell
 from tests.support.paths import ROOT
-from tests.support.releases import (
+from tests.support.versions.releases import (
     RELEASES,
     UpgradableNode,
     check_out,
     install_release,
     switch_release,
 )
-from tests.support.shell import Shell
 
 COMPOSE = """
 services:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from swarmd.errors import ExitStatus
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(120)]
 

@@ -7,10 +7,10 @@ import pytest
 
 from swarmd import api
 from swarmd.errors import ExitStatus
-from tests.support.cluster import RealNode, wait
-from tests.support.disks import fill, says_full
-from tests.support.ports import free_port
-from tests.support.webhook import webhook
+from tests.support.faults.disks import fill, says_full
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.servers.webhook import webhook
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(180)]
 

@@ -5,9 +5,9 @@ import signal
 
 import pytest
 
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 from tests.support.paths import ROOT
-from tests.support.releases import (
+from tests.support.versions.releases import (
     RELEASES,
     UpgradableNode,
     check_out,

@@ -7,9 +7,9 @@ import pytest
 from swarmd.ctl.client.connection import connect
 from swarmd.ctl.servers.downgrades import find_obstacles
 from swarmd.ctl.settings import Settings
-from tests.support.advice import follow
+from tests.support.manual.advice import follow
 from tests.support.paths import ROOT
-from tests.support.releases import (
+from tests.support.versions.releases import (
     RELEASES,
     UpgradableNode,
     check_out,

@@ -10,8 +10,8 @@ import pytest
 from swarmd import api
 from swarmd.api.nodes import forms_quorum
 from swarmd.system.distribution import install_hint
-from tests.support.cluster import RealNode, wait
-from tests.support.quorum import manager_token, node_id, skip_reason, suspend
+from tests.support.consistency.quorum import manager_token, node_id, skip_reason, suspend
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = [
     pytest.mark.faults,

@@ -16,9 +16,9 @@ from swarmd.errors import CannotBootError, ExitStatus
 from swarmd.state.state_dir import StateDir
 from swarmd.store import SqliteBackend
 from swarmd.store.sqlite_file import write_database
-from tests.support import builders
-from tests.support.cluster import RealNode, wait
-from tests.support.disks import fill, says_full
+from tests.support.faults.disks import fill, says_full
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.objects import builders
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(180)]
 

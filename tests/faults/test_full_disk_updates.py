@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from swarmd.errors import ExitStatus
-from tests.support.cluster import RealNode, wait
-from tests.support.disks import fill
+from tests.support.faults.disks import fill
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(240)]
 

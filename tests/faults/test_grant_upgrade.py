@@ -3,10 +3,15 @@
 import pytest
 
 from swarmd.api import labels
+from tests.support.nodes.sandbox import ctl
+from tests.support.nodes.unix_users import User, open_to_users
 from tests.support.paths import ROOT
-from tests.support.releases import UpgradableNode, check_out, install_release, switch_release
-from tests.support.sandbox import ctl
-from tests.support.unix_users import User, open_to_users
+from tests.support.versions.releases import (
+    UpgradableNode,
+    check_out,
+    install_release,
+    switch_release,
+)
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

@@ -12,7 +12,7 @@ from swarmd import api
 from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherStub
 from swarmd.rpc.channel import dial_manager
 from tests.integration.rpc.raw_client import connect, prefix
-from tests.support.cluster import RealNode
+from tests.support.nodes.cluster import RealNode
 
 pytestmark = pytest.mark.faults
 SIZE = 4_000_000

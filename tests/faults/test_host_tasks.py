@@ -12,7 +12,7 @@ import pytest
 
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import freeze, is_alive
-from tests.support.host_engine import (
+from tests.support.servers.host_engine import (
     HostEngine,
     eventually,
     first_line,

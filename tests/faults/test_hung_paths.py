@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from tests.support.cluster import RealNode, wait
-from tests.support.docker_engine import docker_daemon
-from tests.support.hung_mounts import hung
+from tests.support.faults.hung_mounts import hung
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.servers.docker_engine import docker_daemon
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(180)]
 

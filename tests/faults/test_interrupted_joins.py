@@ -20,8 +20,7 @@ from swarmd import api
 from swarmd.api.protos import etcd_pb2 as etcd
 from swarmd.api.protos import etcd_pb2_grpc
 from swarmd.state.quorum_file import EXISTING, MOVING
-from tests.support.cluster import RealNode, wait
-from tests.support.quorum import (
+from tests.support.consistency.quorum import (
     Managers,
     etcd_pid,
     host_pids,
@@ -29,6 +28,7 @@ from tests.support.quorum import (
     signal_all,
     skip_reason,
 )
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = [
     pytest.mark.faults,

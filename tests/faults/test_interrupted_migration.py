@@ -14,9 +14,9 @@ from swarmd.common.clock import SystemClock
 from swarmd.config import NodeConfig
 from swarmd.state.quorum_file import EXISTING, QuorumFile, is_shared
 from swarmd.state.state_dir import StateDir
-from tests.support.etcd import skip_reason
+from tests.support.faults.store_migration import open_store, read_counter
 from tests.support.paths import ROOT
-from tests.support.store_migration import open_store, read_counter
+from tests.support.servers.etcd import skip_reason
 from workers.manager.membership.quorum.addresses import AddressBook
 from workers.manager.membership.quorum.startup import open_quorum
 
@@ -40,7 +40,13 @@ def state_dir() -> Iterator[StateDir]:
 def migrate(state_dir: StateDir, crash_step: str) -> tuple[int, str]:
     """Run the migration and return its exit code and output."""
     result = subprocess.run(
-        [sys.executable, "-m", "tests.support.store_migration", str(state_dir.root), crash_step],
+        [
+            sys.executable,
+            "-m",
+            "tests.support.faults.store_migration",
+            str(state_dir.root),
+            crash_step,
+        ],
         cwd=ROOT,
         capture_output=True,
         text=True,

@@ -9,7 +9,7 @@ import pytest
 
 from swarmd.errors import ExitStatus
 from tests.fakes.running_node import freeze, is_alive
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(180)]
 

@@ -10,7 +10,7 @@ from swarmd.state import task_dirs
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir, make_directory, remove_file
 from swarmd.system.files.flushing import flush_user_files
-from tests.support import power
+from tests.support.faults import power
 from workers.agent.data.directories import Directory
 
 pytestmark = pytest.mark.faults

@@ -14,9 +14,9 @@ from swarmd import api
 from swarmd.api import conditions
 from tests.fakes.running_node import freeze
 from tests.interop.docker_hosts import DockerHost, docker_host
-from tests.support import builders
-from tests.support.cluster import wait
-from tests.support.networks import Lan, NetNode, lan
+from tests.support.network.networks import Lan, NetNode, lan
+from tests.support.nodes.cluster import wait
+from tests.support.objects import builders
 
 pytestmark = pytest.mark.timeout(240)
 

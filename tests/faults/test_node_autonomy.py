@@ -12,11 +12,11 @@ import pytest
 from swarmd.api import conditions
 from swarmd.security import key_file
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import RealNode, wait
-from tests.support.networks import NetNode, lan
+from tests.support.consistency.quorum import manager_cluster, skip_reason
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import RealNode, wait
 from tests.support.paths import ROOT
-from tests.support.quorum import manager_cluster, skip_reason
-from tests.support.releases import UpgradableNode, check_out, install_release
+from tests.support.versions.releases import UpgradableNode, check_out, install_release
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -11,10 +11,10 @@ import pytest
 from swarmd import api
 from swarmd.api import tasks
 from tests.integration.deployments.stacks import spawn
-from tests.support.advice import follow
-from tests.support.cluster import wait
-from tests.support.networks import Lan, NetNode, lan
-from tests.support.quorum import suspend
+from tests.support.consistency.quorum import suspend
+from tests.support.manual.advice import follow
+from tests.support.network.networks import Lan, NetNode, lan
+from tests.support.nodes.cluster import wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400)]
 

@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from tests.support import quorum
-from tests.support.cluster import RealNode
+from tests.support.consistency import quorum
+from tests.support.nodes.cluster import RealNode
 
 NOBODY = 65534
 AS_NOBODY = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]

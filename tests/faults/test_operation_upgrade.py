@@ -4,7 +4,7 @@ import pytest
 
 from tests.integration.outcomes.shop import Shop
 from tests.support.paths import ROOT
-from tests.support.releases import (
+from tests.support.versions.releases import (
     RELEASES,
     UpgradableNode,
     check_out,

@@ -5,9 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import RealNode
+from tests.support.nodes.cluster import RealNode
 from tests.support.paths import ROOT
-from tests.support.releases import UpgradableNode, check_out, install_release, switch_release
+from tests.support.versions.releases import (
+    UpgradableNode,
+    check_out,
+    install_release,
+    switch_release,
+)
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

@@ -9,9 +9,9 @@ from datetime import datetime
 import pytest
 
 from tests.fakes.running_node import freeze
-from tests.support.cluster import RealNode, wait
-from tests.support.start_methods import copies, start_program, wait_replaced
-from tests.support.webhook import webhook
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.servers.webhook import webhook
+from tests.support.versions.start_methods import copies, start_program, wait_replaced
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(240)]
 

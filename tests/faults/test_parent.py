@@ -8,7 +8,8 @@ import time
 import pytest
 
 from swarmd.errors import ExitStatus
-from tests.fakes.running_node import SHORT_TIMEOUTS, RunningNode, eventually, freeze, is_alive
+from tests.fakes.running_node import SHORT_TIMEOUTS, RunningNode, freeze, is_alive
+from tests.support.host.polling import eventually
 
 pytestmark = pytest.mark.faults
 SUBPROCESSES = ("agent", "manager")

@@ -7,8 +7,8 @@ import signal
 import pytest
 
 from tests.fakes.running_node import freeze
-from tests.support.cluster import wait
-from tests.support.networks import NetNode, lan
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(240)]
 

@@ -18,9 +18,7 @@ import pytest
 from swarmd import api
 from swarmd.api.protos import etcd_pb2 as etcd
 from swarmd.api.protos import etcd_pb2_grpc
-from tests.support.cluster import RealNode, wait
-from tests.support.networks import Lan, NetNode, lan
-from tests.support.quorum import (
+from tests.support.consistency.quorum import (
     Managers,
     host_pids,
     join_environment,
@@ -30,6 +28,8 @@ from tests.support.quorum import (
     skip_reason,
     suspend,
 )
+from tests.support.network.networks import Lan, NetNode, lan
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

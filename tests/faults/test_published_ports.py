@@ -4,8 +4,8 @@ import subprocess
 
 import pytest
 
-from tests.support.cluster import wait
-from tests.support.mesh import MeshLan, Server, mesh
+from tests.support.network.mesh import MeshLan, Server, mesh
+from tests.support.nodes.cluster import wait
 
 
 @pytest.fixture(scope="module")

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.support.cluster import RealNode
+from tests.support.nodes.cluster import RealNode
 from tests.support.paths import ROOT
-from tests.support.releases import (
+from tests.support.versions.releases import (
     RELEASES,
     UpgradableNode,
     check_out,

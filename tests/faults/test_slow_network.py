@@ -4,8 +4,8 @@ import contextlib
 
 import pytest
 
-from tests.support.networks import Lan, NetNode, lan
-from tests.support.quorum import manager_cluster, node_id, skip_reason
+from tests.support.consistency.quorum import manager_cluster, node_id, skip_reason
+from tests.support.network.networks import Lan, NetNode, lan
 
 pytestmark = [
     pytest.mark.faults,

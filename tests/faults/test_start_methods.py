@@ -10,8 +10,8 @@ import pytest
 
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import freeze
-from tests.support.cluster import wait
-from tests.support.start_methods import (
+from tests.support.nodes.cluster import wait
+from tests.support.versions.start_methods import (
     METHODS,
     AnyStart,
     copies,

@@ -10,9 +10,9 @@ import pytest
 
 from swarmd.errors import ExitStatus
 from tests.interop.docker_hosts import docker_host
-from tests.support.advice import follow
-from tests.support.cluster import RealNode
-from tests.support.networks import lan
+from tests.support.manual.advice import follow
+from tests.support.network.networks import lan
+from tests.support.nodes.cluster import RealNode
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(120)]
 

@@ -9,7 +9,7 @@ import pytest
 from swarmd.api import times
 from swarmd.errors import ExitStatus
 from tests.fakes.running_node import freeze
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(120)]
 

@@ -4,10 +4,10 @@ import sys
 
 import pytest
 
-from tests.support.advice import follow
-from tests.support.cluster import wait
-from tests.support.releases import RELEASES, check_out, install_release
-from tests.support.start_methods import AnyStart, copies, start_program
+from tests.support.manual.advice import follow
+from tests.support.nodes.cluster import wait
+from tests.support.versions.releases import RELEASES, check_out, install_release
+from tests.support.versions.start_methods import AnyStart, copies, start_program
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(180)]
 # The application takes longer to stop, so that simultaneous signals give the wrong order.

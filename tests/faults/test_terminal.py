@@ -10,7 +10,7 @@ import pytest
 
 from swarmd.errors import ExitStatus
 from tests.fakes.running_node import freeze, is_alive
-from tests.support.cluster import ROOT, RealNode, wait
+from tests.support.nodes.cluster import ROOT, RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(120)]
 

@@ -22,11 +22,9 @@ import pytest
 from swarmd import api
 from swarmd.security.key_file import is_encrypted
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import wait
-from tests.support.doc_page import DocPage, Operator
-from tests.support.fault_injector import FaultInjector
-from tests.support.networks import Lan, lan
-from tests.support.quorum import (
+from tests.support.apps.shop import SHOP
+from tests.support.consistency.fault_injector import FaultInjector
+from tests.support.consistency.quorum import (
     WRONG_KEY,
     Managers,
     get_node,
@@ -35,8 +33,10 @@ from tests.support.quorum import (
     skip_reason,
     wait_quorum_error,
 )
-from tests.support.registers import Services
-from tests.support.shop import SHOP
+from tests.support.consistency.registers import Services
+from tests.support.manual.doc_page import DocPage, Operator
+from tests.support.network.networks import Lan, lan
+from tests.support.nodes.cluster import wait
 
 PAGE = DocPage(
     "operations/high-availability.md",

@@ -11,9 +11,15 @@ import pytest
 
 from swarmd.api import nodes, tasks
 from swarmd.api.conditions import NodeCondition
-from tests.support.cluster import wait
-from tests.support.networks import Lan, NetNode, lan
-from tests.support.quorum import Managers, get_node, manager_cluster, node_id, skip_reason
+from tests.support.consistency.quorum import (
+    Managers,
+    get_node,
+    manager_cluster,
+    node_id,
+    skip_reason,
+)
+from tests.support.network.networks import Lan, NetNode, lan
+from tests.support.nodes.cluster import wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

@@ -12,9 +12,9 @@ import pytest
 
 from swarmd.errors import ExitStatus
 from swarmd.state.supervisords import find_pid
-from tests.support.cluster import wait
-from tests.support.ports import free_port
-from tests.support.start_methods import (
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import wait
+from tests.support.versions.start_methods import (
     AnyStart,
     copies,
     start_program,

@@ -8,12 +8,18 @@ import signal
 
 import pytest
 
-from tests.support.advice import follow
-from tests.support.cluster import wait
+from tests.support.manual.advice import follow
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
-from tests.support.releases import install_release
-from tests.support.start_methods import AnyStart, copies, idle_command, start_program, wait_replaced
-from tests.support.webhook import webhook
+from tests.support.servers.webhook import webhook
+from tests.support.versions.releases import install_release
+from tests.support.versions.start_methods import (
+    AnyStart,
+    copies,
+    idle_command,
+    start_program,
+    wait_replaced,
+)
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(240)]
 

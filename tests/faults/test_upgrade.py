@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.cluster import wait
+from tests.support.consistency.quorum import join_environment, skip_reason
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
-from tests.support.quorum import join_environment, skip_reason
-from tests.support.releases import (
+from tests.support.versions.releases import (
     FIRST_RELEASE,
     LAST_RELEASE,
     UpgradableNode,

@@ -10,8 +10,8 @@ import pytest
 from swarmd import api
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import RealNode, wait
-from tests.support.shifted_clock import ShiftedClock, ShiftedNode, skip_reason
+from tests.support.faults.shifted_clock import ShiftedClock, ShiftedNode, skip_reason
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.skipif(bool(skip_reason()), reason=skip_reason())]
 YEAR = 365 * 86400

@@ -9,7 +9,7 @@ import dns.name
 from swarmd import api
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundTask
 from swarmd.state.dns_clients import DnsClient
-from tests.support.dns_server import NODE, network, service
+from tests.support.network.dns_server import NODE, network, service
 from workers.names import messages
 from workers.names.answers import answer_query
 from workers.names.exchange import is_response_to

@@ -2,7 +2,7 @@
 
 from swarmd.ctl.importers import sources, systemd
 from swarmd.ctl.importers.systemd_file import Unit
-from tests.support.conversion import Conversion
+from tests.support.objects.conversion import Conversion
 
 SEEDS = [
     b"[Service]\nExecStart=-/bin/a 'b c' \\\n# d\n \\x41\\u00e9 $E ${F} %i %H {{ \\;\n",

@@ -12,7 +12,7 @@ import psutil
 import pytest
 
 from tests.fakes.running_node import is_alive
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 from tests.support.paths import ROOT
 
 CONFTEST = """
@@ -22,7 +22,7 @@ leftovers.EXIT_SECONDS = shared_fixtures.READY_SECONDS = 0
 """
 LEAKING = """
 import pathlib, psutil, subprocess
-from tests.support.cluster import wait
+from tests.support.nodes.cluster import wait
 def test_clean():
     subprocess.run("true")
 def test_leaks():
@@ -32,7 +32,7 @@ def test_leaks():
 """
 SHARING = """
 import pytest
-from tests.support.cluster import RealNode
+from tests.support.nodes.cluster import RealNode
 nodes = []
 @pytest.fixture(scope="module")
 def node():

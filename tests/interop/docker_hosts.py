@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from docker import APIClient
 
-from tests.support.docker_engine import Dockerd, busybox_tar, skip_reason
-from tests.support.networks import Host, Lan, NetNode
+from tests.support.network.networks import Host, Lan, NetNode
+from tests.support.servers.docker_engine import Dockerd, busybox_tar, skip_reason
 
 SWARM_PORT = 2377
 

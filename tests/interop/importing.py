@@ -3,7 +3,7 @@
 import subprocess
 
 from swarmd.cli.main import main as swarmd
-from tests.support.cluster import invoke_cli
+from tests.support.nodes.cluster import invoke_cli
 
 
 def run_import(*args: object, stdin: str = "") -> "subprocess.CompletedProcess[str]":

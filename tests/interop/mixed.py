@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from swarmd import api
 from tests.interop.docker_hosts import DockerHost, docker_host
-from tests.support.cluster import wait
-from tests.support.networks import Lan, NetNode
+from tests.support.network.networks import Lan, NetNode
+from tests.support.nodes.cluster import wait
 
 READY, DOWN = api.NodeStatus.State.READY, api.NodeStatus.State.DOWN
 HOST_SERVICES = {"web": 4, "watcher": 2}

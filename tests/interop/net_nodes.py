@@ -4,9 +4,9 @@ import json
 from collections import Counter
 
 from swarmd import api
-from tests.support.cluster import wait
-from tests.support.networks import NetNode
-from tests.support.releases import UpgradableNode
+from tests.support.network.networks import NetNode
+from tests.support.nodes.cluster import wait
+from tests.support.versions.releases import UpgradableNode
 
 
 def ctl(manager: NetNode, *args: str) -> str:

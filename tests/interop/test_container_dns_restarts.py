@@ -14,12 +14,12 @@ import pytest
 
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
 from tests.interop.net_nodes import ctl
-from tests.support.cluster import wait
-from tests.support.dns_peers import EXTERNAL_NAME, call_in, query, upstream
-from tests.support.docker_engine import IMAGE
-from tests.support.networks import NetNode, lan
+from tests.support.network.dns_peers import EXTERNAL_NAME, call_in, query, upstream
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
-from tests.support.releases import UpgradableNode, check_out, install_release
+from tests.support.servers.docker_engine import IMAGE
+from tests.support.versions.releases import UpgradableNode, check_out, install_release
 
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(300)]
 RELEASE_0_3 = "824e1bbc"

@@ -3,8 +3,8 @@
 from tests.integration.https.sites import OPTIONS
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
 from tests.interop.net_nodes import SERVE, ctl, task_ids
-from tests.support.acme import Client, pebble
-from tests.support.networks import NetNode, lan
+from tests.support.network.networks import NetNode, lan
+from tests.support.servers.acme import Client, pebble
 
 
 def test_every_node_balances_requests_over_the_containers():

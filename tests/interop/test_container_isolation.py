@@ -8,8 +8,8 @@ import pytest
 from tests.integration.networks.cluster import connects
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
 from tests.interop.net_nodes import ctl, task_address
-from tests.support.cluster import wait
-from tests.support.networks import NetNode, lan
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import wait
 
 pytestmark = pytest.mark.interop
 

@@ -8,8 +8,8 @@ import pytest
 from swarmd.api import tasks
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
-from tests.support.cluster import wait
-from tests.support.docker_engine import busybox_tar, container_task, docker_daemon
+from tests.support.nodes.cluster import wait
+from tests.support.servers.docker_engine import busybox_tar, container_task, docker_daemon
 from workers.agent.leases.guard_client import GuardClient
 from workers.agent.leases.lease_file import LOCK_NAME
 

@@ -20,8 +20,8 @@ from swarmd.security import data_key
 from swarmd.state.state_dir import StateDir
 from swarmd.store import SqliteBackend, Store
 from tests.interop.docker_hosts import DockerHost, docker_host
-from tests.support.cluster import wait
-from tests.support.networks import Lan, NetNode, lan
+from tests.support.network.networks import Lan, NetNode, lan
+from tests.support.nodes.cluster import wait
 from workers.manager.membership.key_manager import KeyManager
 
 pytestmark = pytest.mark.interop

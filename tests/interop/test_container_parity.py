@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from tests.interop.docker_hosts import DockerHost, docker_host
-from tests.support.cluster import wait
-from tests.support.networks import NetNode, lan
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import wait
 
 pytestmark = pytest.mark.interop
 

@@ -9,10 +9,10 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from tests.support.browser import Browser, browser, skip_reason
-from tests.support.cluster import RealNode, wait
-from tests.support.dashboard import enable_dashboard, link, open_dashboard, row, wait_text
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.servers.browser import Browser, browser, skip_reason
+from tests.support.servers.dashboard import enable_dashboard, link, open_dashboard, row, wait_text
 
 pytestmark = [
     pytest.mark.interop,

@@ -5,11 +5,11 @@ import shutil
 import pytest
 
 from tests.integration.deployments.stacks import ctl, write_release
-from tests.support.browser import browser, skip_reason
-from tests.support.cluster import RealNode
-from tests.support.dashboard import card, enable_dashboard, open_dashboard, row, wait_text
-from tests.support.quorum import host_pids, join_environment, suspend
-from tests.support.releases import UpgradableNode, check_out, install_release
+from tests.support.consistency.quorum import host_pids, join_environment, suspend
+from tests.support.nodes.cluster import RealNode
+from tests.support.servers.browser import browser, skip_reason
+from tests.support.servers.dashboard import card, enable_dashboard, open_dashboard, row, wait_text
+from tests.support.versions.releases import UpgradableNode, check_out, install_release
 
 pytestmark = [
     pytest.mark.interop,

@@ -6,11 +6,17 @@ import pytest
 
 from swarmd.api.labels import STACK
 from tests.integration.https.sites import OPTIONS, Cluster
-from tests.support.browser import browser, skip_reason
-from tests.support.dashboard import card, enable_dashboard, open_dashboard, overflows, wait_text
-from tests.support.namespaces import in_network_namespace
-from tests.support.networks import NetNode, lan
-from tests.support.unix_users import NAMES, User, open_to_users
+from tests.support.host.namespaces import in_network_namespace
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.unix_users import NAMES, User, open_to_users
+from tests.support.servers.browser import browser, skip_reason
+from tests.support.servers.dashboard import (
+    card,
+    enable_dashboard,
+    open_dashboard,
+    overflows,
+    wait_text,
+)
 
 pytestmark = [
     pytest.mark.interop,

@@ -9,10 +9,10 @@ import pytest
 from swarmd import api
 from swarmd.api.labels import STACK
 from tests.integration.deployments.stacks import ctl, write_release
-from tests.support import builders
-from tests.support.browser import Browser, browser, skip_reason
-from tests.support.cluster import RealNode
-from tests.support.dashboard import (
+from tests.support.nodes.cluster import RealNode
+from tests.support.objects import builders
+from tests.support.servers.browser import Browser, browser, skip_reason
+from tests.support.servers.dashboard import (
     card,
     enable_dashboard,
     open_dashboard,

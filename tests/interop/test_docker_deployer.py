@@ -8,10 +8,10 @@ from swarmd import api
 from swarmd.config import ENGINE_API_SOCKET, user_socket
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
 from tests.interop.net_nodes import ctl
-from tests.support.docker_engine import registry
-from tests.support.networks import lan
-from tests.support.sandbox import visible_directory
-from tests.support.unix_users import User, open_to_users
+from tests.support.network.networks import lan
+from tests.support.nodes.sandbox import visible_directory
+from tests.support.nodes.unix_users import User, open_to_users
+from tests.support.servers.docker_engine import registry
 
 pytestmark = [
     pytest.mark.interop,

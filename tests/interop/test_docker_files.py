@@ -15,8 +15,8 @@ from swarmd.security.key_file import LockedError
 from swarmd.state import task_file
 from swarmd.state.state_dir import StateDir
 from tests.interop.docker_hosts import DockerHost, docker_host
-from tests.support.cluster import wait
-from tests.support.networks import lan
+from tests.support.network.networks import lan
+from tests.support.nodes.cluster import wait
 
 pytestmark = pytest.mark.interop
 

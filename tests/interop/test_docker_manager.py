@@ -15,9 +15,9 @@ from swarmd.state.state_dir import StateDir
 from swarmd.system.etcd_program import find_etcd
 from swarmd.system.sandbox.sandbox_support import find_obstacle
 from tests.interop.docker_hosts import DockerHost, docker_host
-from tests.support.cluster import wait
-from tests.support.etcd import skip_reason
-from tests.support.networks import Lan, NetNode, lan
+from tests.support.network.networks import Lan, NetNode, lan
+from tests.support.nodes.cluster import wait
+from tests.support.servers.etcd import skip_reason
 
 pytestmark = pytest.mark.interop
 

@@ -10,9 +10,9 @@ import pytest
 
 from swarmd import api
 from tests.interop.docker_hosts import DockerHost, docker_host
-from tests.support import builders
-from tests.support.cluster import wait
-from tests.support.networks import Lan, NetNode, lan
+from tests.support.network.networks import Lan, NetNode, lan
+from tests.support.nodes.cluster import wait
+from tests.support.objects import builders
 
 pytestmark = pytest.mark.interop
 

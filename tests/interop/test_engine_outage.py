@@ -8,9 +8,9 @@ import pytest
 from swarmd.errors import ExitStatus
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
 from tests.interop.net_nodes import SERVE, ctl, task_ids, wait_all_respond
-from tests.support.cluster import wait
-from tests.support.http_traffic import traffic
-from tests.support.networks import lan
+from tests.support.network.http_traffic import traffic
+from tests.support.network.networks import lan
+from tests.support.nodes.cluster import wait
 
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(240)]
 

@@ -20,8 +20,8 @@ from swarmd.state.state_dir import StateDir
 from swarmd.store import ReadTx, SqliteBackend, Store
 from tests.interop.docker_hosts import SWARM_PORT, DockerHost, docker_host
 from tests.interop.importing import run_import
-from tests.support.cluster import RealNode, wait
-from tests.support.networks import NetNode, lan
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = pytest.mark.interop
 

@@ -19,8 +19,8 @@ from tests.interop.mixed import (
     MixedCluster,
     mixed_cluster,
 )
-from tests.support.cluster import wait
-from tests.support.networks import Lan, NetNode, lan
+from tests.support.network.networks import Lan, NetNode, lan
+from tests.support.nodes.cluster import wait
 
 pytestmark = [pytest.mark.interop, pytest.mark.faults]
 

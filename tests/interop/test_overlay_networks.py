@@ -24,9 +24,9 @@ from tests.interop.traffic_stack import (
     generate_traffic,
     write_compose_file,
 )
-from tests.support.cluster import wait
-from tests.support.networks import Host, Lan, NetNode, lan
-from tests.support.packet_capture import capture_packets
+from tests.support.network.networks import Host, Lan, NetNode, lan
+from tests.support.network.packet_capture import capture_packets
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
 from workers.agent.networks.overlay.desired import VXLAN_IDS
 

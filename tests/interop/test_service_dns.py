@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
-from tests.support.cluster import wait
-from tests.support.networks import lan
+from tests.support.network.networks import lan
+from tests.support.nodes.cluster import wait
 
 pytestmark = pytest.mark.interop
 

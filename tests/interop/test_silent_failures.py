@@ -13,8 +13,8 @@ import pytest
 from swarmd.state.state_dir import StateDir
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
 from tests.interop.net_nodes import ctl
-from tests.support.cluster import wait
-from tests.support.networks import lan
+from tests.support.network.networks import lan
+from tests.support.nodes.cluster import wait
 
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(400)]
 

@@ -14,9 +14,9 @@ from swarmd import api
 from swarmd.api import tasks
 from swarmd.state.state_dir import StateDir
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
-from tests.support.cluster import wait
-from tests.support.http_traffic import traffic
-from tests.support.networks import lan
+from tests.support.network.http_traffic import traffic
+from tests.support.network.networks import lan
+from tests.support.nodes.cluster import wait
 from workers.names.setup import load_snapshot
 
 IMAGE = "localhost/busybox"

@@ -18,11 +18,11 @@ from tests.interop.net_nodes import (
     task_ids,
     wait_all_respond,
 )
-from tests.support.cluster import wait
-from tests.support.http_traffic import traffic
-from tests.support.networks import NetNode, lan
+from tests.support.network.http_traffic import traffic
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
-from tests.support.releases import check_out, install_release
+from tests.support.versions.releases import check_out, install_release
 
 NGINX = shutil.which("nginx") or ""
 pytestmark = [pytest.mark.interop, pytest.mark.skipif(not NGINX, reason="not installed: nginx")]

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from tests.support.networks import Host
+from tests.support.network.networks import Host
 
 CLIENT_ADDRESS_PATH = "/cgi-bin/who"
 """Responds with the client's IP address."""

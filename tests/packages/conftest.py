@@ -9,7 +9,7 @@ import pytest
 from tests.packages.cloud import Cloud
 from tests.packages.images import create_image
 from tests.packages.system import System
-from tests.support.release_files import build
+from tests.support.versions.release_files import build
 
 
 @pytest.fixture(scope="session")

@@ -21,7 +21,7 @@ from tests.packages.manual import (
     blocks,
     placement,
 )
-from tests.support.cluster import wait
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.usefixtures("stop_after_a_failure")

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from tests.support.doc_page import DocPage
+from tests.support.manual.doc_page import DocPage
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.timeout(1800)

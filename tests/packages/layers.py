@@ -6,7 +6,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.support import power
+from tests.support.faults import power
 
 
 class Layer:

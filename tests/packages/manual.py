@@ -1,6 +1,6 @@
 """The code blocks of the manual, and the steps that several suites take from it."""
 
-from tests.support.doc_page import code_blocks
+from tests.support.manual.doc_page import code_blocks
 from tests.support.paths import ROOT
 
 ADDRESSES = ("10.0.0.1", "10.0.0.2", "10.0.0.3")

@@ -9,7 +9,7 @@ import pytest
 from tests.packages.manual import ADDRESSES, HAS_THREE_MANAGERS
 from tests.packages.real_hosts import LIMIT_SSH, REJECTED_LOGINS, hold_apt_locks
 from tests.packages.ssh_access import INSTALL_SSH, allow_login
-from tests.support.doc_page import DocPage
+from tests.support.manual.doc_page import DocPage
 
 pytestmark = pytest.mark.usefixtures("stop_after_a_failure")
 

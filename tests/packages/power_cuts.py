@@ -8,7 +8,7 @@ import itertools
 import pytest
 
 from tests.packages.supervisor_site import MOVE, SETTLED
-from tests.support import power
+from tests.support.faults import power
 
 pytestmark = pytest.mark.timeout(1800)
 INSTALL = "apt update; apt install supervisor /srv/dist/swarmd_*.deb"

@@ -4,7 +4,7 @@ import contextlib
 import re
 
 from tests.packages.manual import HAS_THREE_MANAGERS
-from tests.support.doc_page import DocPage
+from tests.support.manual.doc_page import DocPage
 
 UPGRADING = DocPage("operations/upgrading.md")
 MAINTENANCE = DocPage("operations/maintenance.md")

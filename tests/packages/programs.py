@@ -6,8 +6,8 @@ The tests share one server and run in order.
 import pytest
 
 from tests.packages.images import MIGRATED_PROGRAMS
-from tests.support import ruby
-from tests.support.doc_page import DocPage
+from tests.support.apps import ruby
+from tests.support.manual.doc_page import DocPage
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.timeout(1800)

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from tests.support.releases import build_release
+from tests.support.versions.releases import build_release
 
 pytestmark = pytest.mark.timeout(1800)
 COMPOSE = """

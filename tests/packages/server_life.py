@@ -10,7 +10,7 @@ import pytest
 
 from tests.packages.manual import ADDRESSES, CURL, HAS_THREE_MANAGERS
 from tests.packages.ssh_access import INSTALL_SSH, allow_login
-from tests.support.doc_page import DocPage
+from tests.support.manual.doc_page import DocPage
 
 pytestmark = pytest.mark.usefixtures("stop_after_a_failure")
 

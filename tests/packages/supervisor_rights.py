@@ -8,7 +8,7 @@ import shutil
 
 import pytest
 
-from tests.support.releases import build_release
+from tests.support.versions.releases import build_release
 
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.usefixtures("stop_after_a_failure")]
 CTL = "runuser -u blog -- supervisorctl -c /srv/blog/supervisord.conf"

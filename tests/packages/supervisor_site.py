@@ -1,6 +1,6 @@
 """What the tests of Debian's supervisord share."""
 
-from tests.support.doc_page import DocPage
+from tests.support.manual.doc_page import DocPage
 
 GUIDE = DocPage("migration/from-supervisord.md")
 MOVE, DAILY = GUIDE.blocks("Replace supervisord")

@@ -21,7 +21,7 @@ from tests.packages.manual import (
 )
 from tests.packages.procedures import PACKAGE, UPGRADE_NODE, create_backups, reboot_node
 from tests.packages.ssh_access import INSTALL_SSH, allow_login
-from tests.support import acme
+from tests.support.servers import acme
 
 pytestmark = pytest.mark.usefixtures("stop_after_a_failure")
 

@@ -24,8 +24,8 @@ from tests.packages.procedures import (
     create_backups,
     reboot_node,
 )
-from tests.support.doc_page import code_blocks
-from tests.support.releases import build_release
+from tests.support.manual.doc_page import code_blocks
+from tests.support.versions.releases import build_release
 
 pytestmark = [pytest.mark.usefixtures("stop_after_a_failure"), pytest.mark.timeout(1800)]
 OLD_VERSION = "0.4.0"

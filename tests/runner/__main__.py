@@ -14,7 +14,7 @@ from tests.runner import plans, summary
 from tests.runner.reference import Reference
 from tests.runner.selection import SELECTION
 from tests.runner.stage import Stage
-from tests.support import build_cache
+from tests.support.versions import build_cache
 
 
 class Runner:

@@ -14,8 +14,9 @@ from typing import Final
 
 import psutil
 
-from tests.support import cgroups, power
-from tests.support.unix_users import NAMES, as_user
+from tests.support.faults import power
+from tests.support.host import cgroups
+from tests.support.nodes.unix_users import NAMES, as_user
 
 _NAMESPACES: Final = ("--net", "--mount", "--pid", "--cgroup")
 _DISKS: Final = ("lib", "site")

@@ -12,7 +12,7 @@ from tests.sequences.moments import DONE
 from tests.sequences.operations import OPERATIONS, PAIRS, Operation
 from tests.sequences.player import Player
 from tests.sequences.steps import predict
-from tests.support import power
+from tests.support.faults import power
 
 _OPENING: Final = ("create bot", "first-deploy")
 _DURING: Final = [name for name, fault in FAULTS.items() if fault.during_commands]

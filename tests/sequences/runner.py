@@ -23,7 +23,7 @@ from tests.sequences.plans import Plan
 from tests.sequences.player import Player
 from tests.sequences.server import Server, ViolationError
 from tests.support.paths import ROOT
-from tests.support.releases import RELEASES, check_out, install_release
+from tests.support.versions.releases import RELEASES, check_out, install_release
 
 
 @dataclass

@@ -4,9 +4,9 @@ import re
 
 import click
 
-from tests.support.advice import resolve, signature
+from tests.support.manual.advice import resolve, signature
+from tests.support.manual.source_advice import REPORTS, VALUE, recommendations
 from tests.support.paths import ROOT
-from tests.support.source_advice import REPORTS, VALUE, recommendations
 
 NOT_ADVICE = (
     "swarmctl dial-stdio",

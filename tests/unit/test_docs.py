@@ -11,7 +11,7 @@ import pytest
 
 from docs import generate
 from swarmd.ctl.daily.operations import StartCommand
-from tests.support.advice import resolve
+from tests.support.manual.advice import resolve
 from tests.support.paths import ROOT
 
 INDEX = ROOT / "docs/README.md"

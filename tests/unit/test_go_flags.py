@@ -15,7 +15,7 @@ from tests.support.paths import ROOT
 
 @pytest.fixture(scope="module")
 def reference() -> dict[str, Any]:
-    return json.loads((ROOT / "tests/swarmkit/cli.json").read_text())
+    return json.loads((ROOT / "tests/interop/swarmkit/cli.json").read_text())
 
 
 def _commands(node: dict[str, Any], path: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:

@@ -29,7 +29,7 @@ from swarmd.supervisor_endpoint.cluster import Cluster as EndpointCluster
 from swarmd.supervisor_endpoint.confinement import Confinement
 from swarmd.supervisor_endpoint.daemon import Daemon
 from swarmd.system.service_managers.supervisor_loop import run_loop
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.agent.executors.supervisor.settings import SETTINGS
 from tests.unit.agent.tasks.node import Node, complete, incremental
 from tests.unit.manager.common.history.releases import client

@@ -5,7 +5,13 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.support.history import FOREVER, Call, History, find_violations, is_linearizable
+from tests.support.consistency.history import (
+    FOREVER,
+    Call,
+    History,
+    find_violations,
+    is_linearizable,
+)
 
 SEEDS = range(200)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.doc_page import DocPage, code_blocks
+from tests.support.manual.doc_page import DocPage, code_blocks
 from tests.support.paths import ROOT
 
 SUITES = {

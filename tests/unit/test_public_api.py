@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.paths import ROOT
-from tests.support.releases import RELEASES, check_out
+from tests.support.versions.releases import RELEASES, check_out
 
 # The .pyi stubs list the names that the generated protobuf modules create at run time.
 PUBLIC_FILES = ("__init__.py", "config.py", "node/**/*.py", "api/**/*.py", "api/**/*_pb2.pyi")

@@ -10,8 +10,8 @@ from tests.runner import plans, summary
 from tests.runner.__main__ import Runner
 from tests.runner.selection import SELECTION, Selection
 from tests.runner.stage import Stage
-from tests.support import build_cache
 from tests.support.paths import ROOT
+from tests.support.versions import build_cache
 
 TESTS = """
 import os, pytest

@@ -11,7 +11,7 @@ from grpc_tools import protoc
 from swarmd.api.generate import PACKAGE, ROOT, generate
 from tests.support.paths import ROOT as CHECKOUT
 
-CHECK = CHECKOUT / "tests/swarmkit/check_wire.py"
+CHECK = CHECKOUT / "tests/interop/swarmkit/check_wire.py"
 
 
 @pytest.fixture(scope="module")

@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from tests.support.release_files import DEBIAN_ARCHITECTURES
+from tests.support.versions.release_files import DEBIAN_ARCHITECTURES
 
 
 class Architecture(NamedTuple):

@@ -2,8 +2,8 @@
 
 import json
 
-from tests.support.release_files import build
-from tests.support.releases import RELEASES
+from tests.support.versions.release_files import build
+from tests.support.versions.releases import RELEASES
 
 *_, (PREVIOUS_VERSION, PREVIOUS_COMMIT) = RELEASES.items()
 APT = "PIP_COMPILE=false DEBIAN_FRONTEND=noninteractive apt-get -y"

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from tests.fakes.running_node import is_alive
 from tests.faults.matrix.faults import Fault
 from tests.faults.matrix.server import Server
-from tests.support.cluster import wait
+from tests.support.nodes.cluster import wait
 
 
 def crash(server: Server, fault: Fault) -> None:

@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 
 from tests.faults.matrix.server import Server
-from tests.support.cluster import wait
-from tests.support.disks import fill
-from tests.support.docker_engine import docker_daemon
-from tests.support.failing_disk import STALL, FailingDisk
-from tests.support.hung_mounts import hung
-from tests.support.shifted_clock import ShiftedClock
+from tests.support.faults.disks import fill
+from tests.support.faults.failing_disk import STALL, FailingDisk
+from tests.support.faults.hung_mounts import hung
+from tests.support.faults.shifted_clock import ShiftedClock
+from tests.support.nodes.cluster import wait
+from tests.support.servers.docker_engine import docker_daemon
 
 _SHORTAGE = re.compile("Too many open files|temporarily unavailable|new thread")
 

@@ -13,7 +13,7 @@ from swarmd import api
 from swarmd.errors import ExitStatus
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 from tests.support.paths import ROOT
 
 _PROGRAM = Path(__file__).with_name("program.py")

@@ -9,8 +9,8 @@ from swarmd.errors import ExitStatus
 from tests.faults.matrix.events import EVENTS
 from tests.faults.matrix.faults import FAULTS
 from tests.faults.matrix.server import Server
-from tests.support.cluster import RealNode
-from tests.support.shifted_clock import ShiftedNode
+from tests.support.faults.shifted_clock import ShiftedNode
+from tests.support.nodes.cluster import RealNode
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(240)]
 

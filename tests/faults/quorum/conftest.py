@@ -9,11 +9,11 @@ from typing import Final
 import pytest
 
 from tests.fakes.running_node import is_alive
-from tests.support.cluster import RealNode, wait
-from tests.support.disks import tmpfs_mounts
-from tests.support.quorum import Managers, manager_cluster, skip_reason
-from tests.support.shifted_clock import ShiftedClock
-from tests.support.shifted_clock import skip_reason as clock_skip_reason
+from tests.support.consistency.quorum import Managers, manager_cluster, skip_reason
+from tests.support.faults.disks import tmpfs_mounts
+from tests.support.faults.shifted_clock import ShiftedClock
+from tests.support.faults.shifted_clock import skip_reason as clock_skip_reason
+from tests.support.nodes.cluster import RealNode, wait
 
 QUOTA: Final = 32 << 20
 TASKS: Final = 6

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from swarmd.security import data_key
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

@@ -6,9 +6,9 @@ import signal
 import pytest
 
 from tests.integration.deployments.stacks import ctl, served, spawn, write_release
-from tests.support.cluster import RealNode, wait
-from tests.support.quorum import Managers, host_pids, signal_all, skip_reason
-from tests.support.releases import UpgradableNode, check_out, install_release
+from tests.support.consistency.quorum import Managers, host_pids, signal_all, skip_reason
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.versions.releases import UpgradableNode, check_out, install_release
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

@@ -8,9 +8,9 @@ import grpc
 import pytest
 
 from swarmd import api
-from tests.support.cluster import RealNode
-from tests.support.disks import fill
-from tests.support.quorum import Managers, remove_config
+from tests.support.consistency.quorum import Managers, remove_config
+from tests.support.faults.disks import fill
+from tests.support.nodes.cluster import RealNode
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

@@ -13,14 +13,14 @@ import pytest
 
 from swarmd import api
 from tests.fakes.running_node import is_alive
-from tests.support.cluster import RealNode, wait
-from tests.support.quorum import (
+from tests.support.consistency.quorum import (
     Managers,
     etcd_pid,
     host_pids,
     signal_all,
     suspend,
 )
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

@@ -10,8 +10,7 @@ from swarmd.security.identity import MANAGER
 from swarmd.security.tls import channel_credentials
 from swarmd.state.state_dir import StateDir
 from tests.faults.quorum.conftest import TASKS
-from tests.support.cluster import RealNode, wait
-from tests.support.quorum import (
+from tests.support.consistency.quorum import (
     Managers,
     etcd_pid,
     get_node,
@@ -23,6 +22,7 @@ from tests.support.quorum import (
     suspend,
     wait_quorum_error,
 )
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(600)]
 

@@ -10,12 +10,12 @@ import pytest
 from swarmd import api
 from swarmd.api import labels
 from swarmd.rpc.channel import dial_control
-from tests.support.cluster import RealNode, wait
-from tests.support.quorum import Managers, node_id, skip_reason
-from tests.support.releases import UpgradableNode, check_out, install_release
-from tests.support.role_client import Client
-from tests.support.sandbox import ctl
-from tests.support.unix_users import User, open_to_users
+from tests.support.consistency.quorum import Managers, node_id, skip_reason
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.nodes.role_client import Client
+from tests.support.nodes.sandbox import ctl
+from tests.support.nodes.unix_users import User, open_to_users
+from tests.support.versions.releases import UpgradableNode, check_out, install_release
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

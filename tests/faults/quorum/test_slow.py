@@ -18,9 +18,9 @@ from swarmd.api.enums import ANY_ACTION
 from swarmd.ctl.client.connection import Settings, connect
 from swarmd.state.state_dir import StateDir
 from tests.faults.quorum.conftest import QuorumCluster
-from tests.support.cluster import RealNode, wait
-from tests.support.quorum import etcd_pid, node_id
-from tests.support.shifted_clock import skip_reason as clock_skip_reason
+from tests.support.consistency.quorum import etcd_pid, node_id
+from tests.support.faults.shifted_clock import skip_reason as clock_skip_reason
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

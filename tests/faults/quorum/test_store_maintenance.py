@@ -24,8 +24,8 @@ from swarmd.state.state_dir import StateDir
 from swarmd.store.etcd import keys
 from swarmd.store.etcd.key_record import KeyRecord
 from tests.faults.quorum.conftest import QUOTA, TASKS
-from tests.support.cluster import RealNode, wait
-from tests.support.quorum import Managers, host_pids, remove_config, signal_all
+from tests.support.consistency.quorum import Managers, host_pids, remove_config, signal_all
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import RealNode
-from tests.support.quorum import Managers
+from tests.support.consistency.quorum import Managers
+from tests.support.nodes.cluster import RealNode
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(240)]
 

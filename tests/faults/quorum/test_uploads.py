@@ -11,10 +11,7 @@ import pytest
 from swarmd import api
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
-from tests.support.advice import follow
-from tests.support.cluster import RealNode, wait
-from tests.support.disks import tmpfs_mounts
-from tests.support.quorum import (
+from tests.support.consistency.quorum import (
     Managers,
     host_pids,
     join_environment,
@@ -22,7 +19,10 @@ from tests.support.quorum import (
     signal_all,
     skip_reason,
 )
-from tests.support.releases import UpgradableNode, check_out, install_release
+from tests.support.faults.disks import tmpfs_mounts
+from tests.support.manual.advice import follow
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.versions.releases import UpgradableNode, check_out, install_release
 
 pytestmark = [
     pytest.mark.faults,

@@ -10,11 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import cgroups, disks, networks
-from tests.support.cluster import wait
-from tests.support.http_traffic import traffic
+from tests.support.faults import disks
+from tests.support.host import cgroups
+from tests.support.network import networks
+from tests.support.network.http_traffic import traffic
+from tests.support.nodes.cluster import wait
+from tests.support.nodes.sandbox import ctl, visible_directory
 from tests.support.paths import ROOT
-from tests.support.sandbox import ctl, visible_directory
 from workers.agent.executors.supervisor.cgroup import members_of
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(1500)]

@@ -15,13 +15,13 @@ from swarmd.api.protos.artifacts_pb2_grpc import ArtifactsStub
 from swarmd.rpc.channel import dial_control
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
-from tests.support import disks
-from tests.support.cluster import RealNode, wait
-from tests.support.docker_engine import docker_daemon, registry
+from tests.support.consistency.quorum import manager_cluster, skip_reason
+from tests.support.faults import disks
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.nodes.sandbox import ctl
 from tests.support.paths import ROOT
-from tests.support.quorum import manager_cluster, skip_reason
-from tests.support.releases import RELEASES, UpgradableNode, check_out, install_release
-from tests.support.sandbox import ctl
+from tests.support.servers.docker_engine import docker_daemon, registry
+from tests.support.versions.releases import RELEASES, UpgradableNode, check_out, install_release
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.support.cluster import RealNode
-from tests.support.unix_users import NAMES, User, open_to_users
+from tests.support.nodes.cluster import RealNode
+from tests.support.nodes.unix_users import NAMES, User, open_to_users
 
 
 @pytest.fixture(scope="module")

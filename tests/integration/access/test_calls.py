@@ -21,7 +21,7 @@ from swarmd.rpc.channel import dial_control
 from swarmd.rpc.updates import update_object
 from swarmd.security.identity import UnixAccount
 from tests.fakes.in_process_manager import in_process_manager
-from tests.support.role_client import METHODS, VALUE, Client
+from tests.support.nodes.role_client import METHODS, VALUE, Client
 from workers.manager.control.access import audit, grants, methods
 from workers.manager.control.access.permissions import Permissions
 from workers.manager.control.access.responses import Filter

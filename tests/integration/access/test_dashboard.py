@@ -13,7 +13,7 @@ import pytest
 from swarmd import api
 from swarmd.api.labels import STACK
 from tests.integration.deployments.stacks import ctl, served, write_release
-from tests.support.cluster import wait
+from tests.support.nodes.cluster import wait
 
 pytestmark = pytest.mark.timeout(120)
 

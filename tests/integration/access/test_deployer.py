@@ -5,11 +5,11 @@ import pytest
 from swarmd.api import labels
 from swarmd.api.releases import artifacts
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import RealNode
-from tests.support.docker_engine import IMAGE, docker_daemon, remove_task_files
-from tests.support.exec_client import run_ctl
-from tests.support.sandbox import SLEEP, Service, ctl, visible_directory
-from tests.support.unix_users import NAMES, User, open_to_users
+from tests.support.nodes.cluster import RealNode
+from tests.support.nodes.exec_client import run_ctl
+from tests.support.nodes.sandbox import SLEEP, Service, ctl, visible_directory
+from tests.support.nodes.unix_users import NAMES, User, open_to_users
+from tests.support.servers.docker_engine import IMAGE, docker_daemon, remove_task_files
 
 RUN_AS = "www-data"
 IN_SHOP = f"--label={labels.STACK}=shop"

@@ -10,9 +10,9 @@ import pytest
 
 from swarmd.config import ENGINE_API_SOCKET, user_socket
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import RealNode
-from tests.support.docker_engine import IMAGE, docker_daemon, remove_task_files
-from tests.support.unix_users import open_to_users
+from tests.support.nodes.cluster import RealNode
+from tests.support.nodes.unix_users import open_to_users
+from tests.support.servers.docker_engine import IMAGE, docker_daemon, remove_task_files
 from workers.web.http.limits import CALLS
 
 pytestmark = [

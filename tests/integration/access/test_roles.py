@@ -8,10 +8,10 @@ import pytest
 
 from swarmd import api
 from swarmd.config import user_socket
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.nodes.sandbox import ctl
+from tests.support.nodes.unix_users import User, open_to_users
 from tests.support.paths import ROOT
-from tests.support.sandbox import ctl
-from tests.support.unix_users import User, open_to_users
 
 PASSWORD = "correct-horse"
 STACK = """

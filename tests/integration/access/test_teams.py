@@ -11,10 +11,10 @@ import threading
 import pytest
 
 from swarmd import api
-from tests.support.artifact_server import ArtifactServer, tar_of
-from tests.support.cluster import RealNode
-from tests.support.sandbox import ctl, visible_directory
-from tests.support.unix_users import open_to_users
+from tests.support.nodes.cluster import RealNode
+from tests.support.nodes.sandbox import ctl, visible_directory
+from tests.support.nodes.unix_users import open_to_users
+from tests.support.servers.artifact_server import ArtifactServer, tar_of
 
 ADDRESS = "198.18.0.2"  # of the test's own namespace, because a deployer cannot use loopback
 

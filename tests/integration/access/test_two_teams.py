@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.integration.networks.cluster import connects
-from tests.support.cluster import wait
-from tests.support.networks import NetNode, lan
-from tests.support.unix_users import User, open_to_users
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import wait
+from tests.support.nodes.unix_users import User, open_to_users
 
 TEAMS = {"shop": ("games", 8000), "blog": ("mail", 9000)}
 COMPOSE = """

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.cluster import RealNode
+from tests.support.nodes.cluster import RealNode
 
 
 @pytest.fixture(scope="module")

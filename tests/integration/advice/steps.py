@@ -2,7 +2,7 @@
 
 import shlex
 
-from tests.support.cluster import wait
+from tests.support.nodes.cluster import wait
 
 QUICK = "--update-monitor=1ms --rollback-monitor=1ms"
 

@@ -7,9 +7,9 @@ import pytest
 
 from tests.integration.advice.steps import ctl, refusal, wait_output, wait_replicas
 from tests.integration.data.cluster import create, directory, join, listed, wait_starts
-from tests.support.advice import follow
-from tests.support.cluster import RealNode, wait
-from tests.support.disks import tmpfs_mounts
+from tests.support.faults.disks import tmpfs_mounts
+from tests.support.manual.advice import follow
+from tests.support.nodes.cluster import RealNode, wait
 
 
 @pytest.fixture(scope="module")

@@ -12,8 +12,8 @@ from tests.integration.advice.steps import (
     wait_output,
     wait_replicas,
 )
-from tests.support.advice import follow
-from tests.support.cluster import RealNode, wait
+from tests.support.manual.advice import follow
+from tests.support.nodes.cluster import RealNode, wait
 
 
 @pytest.fixture

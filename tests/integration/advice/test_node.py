@@ -5,8 +5,8 @@ import re
 import pytest
 
 from tests.integration.advice.steps import create, ctl, swarmd, wait_replicas
-from tests.support.advice import follow
-from tests.support.cluster import RealNode, wait
+from tests.support.manual.advice import follow
+from tests.support.nodes.cluster import RealNode, wait
 
 
 @pytest.fixture

@@ -3,8 +3,8 @@
 import pytest
 
 from tests.integration.advice.steps import create, wait_output
-from tests.support.advice import follow, signature
-from tests.support.source_advice import REPORTS, recommendations
+from tests.support.manual.advice import follow, signature
+from tests.support.manual.source_advice import REPORTS, recommendations
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -10,8 +10,8 @@ from tests.integration.advice.steps import (
     wait_output,
     wait_replicas,
 )
-from tests.support.advice import follow
-from tests.support.cluster import wait
+from tests.support.manual.advice import follow
+from tests.support.nodes.cluster import wait
 
 
 def test_host_process_without_a_command(node):

@@ -7,11 +7,11 @@ from urllib.request import urlopen
 import pytest
 
 from tests.integration.advice.steps import ctl, refusal, swarmd
-from tests.support.advice import follow
-from tests.support.cluster import wait
-from tests.support.shifted_clock import ShiftedClock, ShiftedNode, skip_reason
-from tests.support.unix_users import User, open_to_users
-from tests.support.webhook import webhook
+from tests.support.faults.shifted_clock import ShiftedClock, ShiftedNode, skip_reason
+from tests.support.manual.advice import follow
+from tests.support.nodes.cluster import wait
+from tests.support.nodes.unix_users import User, open_to_users
+from tests.support.servers.webhook import webhook
 
 
 def test_context_that_exists_or_is_missing(node, tmp_path, monkeypatch):

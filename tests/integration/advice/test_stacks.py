@@ -5,8 +5,8 @@ import pytest
 from swarmd.ctl.client import deployments
 from tests.integration.advice.steps import ctl, refusal, variables, wait_replicas
 from tests.integration.deployments.stacks import served, spawn, write_release
-from tests.support.advice import follow
-from tests.support.cluster import RealNode, wait
+from tests.support.manual.advice import follow
+from tests.support.nodes.cluster import RealNode, wait
 
 
 def wait_served(directory, version):

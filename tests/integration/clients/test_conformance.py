@@ -7,9 +7,9 @@ import sys
 
 import pytest
 
-from tests.support.cluster import RealNode
+from tests.interop.swarmkit.compare import ANSWERS
+from tests.support.nodes.cluster import RealNode
 from tests.support.paths import ROOT
-from tests.swarmkit.compare import ANSWERS
 
 PROBES_SECONDS = 240
 
@@ -30,7 +30,7 @@ def _reported_differences(output: str) -> list[str]:
 def test_all_differences_from_swarmkit_are_documented() -> None:
     with RealNode() as node:
         node.run()
-        command = [sys.executable, "-m", "tests.swarmkit.compare"]
+        command = [sys.executable, "-m", "tests.interop.swarmkit.compare"]
         command += ["--control", f"unix:{node.socket}", "--remote", node.remote]
         result = subprocess.run(
             command, capture_output=True, text=True, timeout=PROBES_SECONDS, check=False, cwd=ROOT

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from swarmd import api
-from tests.support.cluster import wait
-from tests.support.networks import NetNode, lan
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.timeout(600)

@@ -13,9 +13,9 @@ import psutil
 import pytest
 
 from swarmd.rpc.unix_http import UnixConnection
-from tests.support.cluster import RealNode, wait
-from tests.support.memory_cap import memory_cap
-from tests.support.ports import free_port
+from tests.support.faults.memory_cap import memory_cap
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import RealNode, wait
 from workers.web.http import limits
 
 pytestmark = pytest.mark.timeout(120)

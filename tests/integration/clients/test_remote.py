@@ -17,10 +17,10 @@ import pytest
 
 from swarmd.system.sandbox.sandbox_support import find_obstacle
 from tests.fakes.running_node import is_alive
-from tests.support.cluster import wait
-from tests.support.doc_page import DocPage
-from tests.support.networks import Lan, NetNode, lan
-from tests.support.ssh import FORCED_COMMAND, Laptop, Sshd, account
+from tests.support.manual.doc_page import DocPage
+from tests.support.network.networks import Lan, NetNode, lan
+from tests.support.nodes.cluster import wait
+from tests.support.servers.ssh import FORCED_COMMAND, Laptop, Sshd, account
 from workers.web.dashboard.links import MAX_LINKS_PER_USER
 
 pytestmark = pytest.mark.timeout(280)

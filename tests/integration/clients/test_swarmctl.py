@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.cluster import RealNode
+from tests.support.nodes.cluster import RealNode
 
 pytestmark = pytest.mark.timeout(180)
 SHORT_MONITOR = ("--update-monitor", "1s")  # the default is five seconds

@@ -7,7 +7,7 @@ import pytest
 from swarmd import api
 from swarmd.ctl.commands import ca, cluster
 from swarmd.rpc.channel import dial_control
-from tests.support.cluster import RealNode
+from tests.support.nodes.cluster import RealNode
 from workers.web.cluster import Cluster
 from workers.web.dashboard.actions import ACTIONS
 

@@ -14,7 +14,7 @@ import pytest
 from swarmd import api
 from swarmd.errors import ExitStatus
 from swarmd.security.key_file import is_encrypted
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 
 PASSPHRASE = "correct horse battery staple\n"
 READY = api.NodeStatus.State.READY

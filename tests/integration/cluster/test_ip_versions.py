@@ -7,8 +7,8 @@ import subprocess
 
 import pytest
 
-from tests.support.cluster import wait
-from tests.support.networks import NetNode, lan
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import wait
 
 IPV4_ROUTE = "ip route add default dev lan0"
 IPV6_ONLY = """

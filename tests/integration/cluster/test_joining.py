@@ -15,8 +15,8 @@ from swarmd import api
 from swarmd.errors import ExitStatus
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import RealNode, wait
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import RealNode, wait
 
 READY = api.NodeStatus.State.READY
 

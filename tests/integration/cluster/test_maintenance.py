@@ -5,7 +5,7 @@ import json
 import pytest
 
 from swarmd import api
-from tests.support.cluster import RealNode
+from tests.support.nodes.cluster import RealNode
 
 
 @pytest.fixture(scope="module")

@@ -8,8 +8,8 @@ import socket
 import pytest
 
 from swarmd import api
-from tests.support.cluster import RealNode, wait
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import RealNode, wait
 
 
 @pytest.fixture(scope="module")

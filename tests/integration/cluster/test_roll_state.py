@@ -10,7 +10,7 @@ from swarmd.ctl.servers.roll.position import Lock, LockLostError, Stored, requir
 from swarmd.ctl.settings import Settings
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc.rolls import Position
-from tests.support.cluster import RealNode
+from tests.support.nodes.cluster import RealNode
 
 
 @pytest.fixture(scope="module")

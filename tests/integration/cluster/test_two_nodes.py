@@ -11,8 +11,8 @@ from collections.abc import Iterator
 import pytest
 
 from swarmd import api
-from tests.support.cluster import wait
-from tests.support.networks import Lan, NetNode, lan
+from tests.support.network.networks import Lan, NetNode, lan
+from tests.support.nodes.cluster import wait
 
 READY, DOWN = api.NodeStatus.State.READY, api.NodeStatus.State.DOWN
 HEARTBEAT_SECONDS = 1.0

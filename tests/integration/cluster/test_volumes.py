@@ -11,8 +11,8 @@ import pytest
 
 from swarmd import api
 from swarmd.ctl.commands import volume as volume_commands
-from tests.support.cluster import RealNode, wait
-from tests.support.csi_plugin import CsiPlugin
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.servers.csi_plugin import CsiPlugin
 
 pytestmark = [
     pytest.mark.timeout(180),

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.cluster import RealNode, wait
-from tests.support.conversion import Workspace
-from tests.support.sandbox import visible_directory
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.nodes.sandbox import visible_directory
+from tests.support.objects.conversion import Workspace
 
 pytestmark = [
     pytest.mark.timeout(180),

@@ -12,9 +12,9 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.support.cluster import wait
-from tests.support.conversion import Workspace
-from tests.support.networks import NetNode, lan
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import wait
+from tests.support.objects.conversion import Workspace
 
 pytestmark = pytest.mark.timeout(180)
 

@@ -5,9 +5,9 @@ import subprocess
 
 import pytest
 
-from tests.support.cluster import RealNode
-from tests.support.doc_page import DocPage
-from tests.support.supervisor_site import BIN, SLEEP, Site
+from tests.support.apps.supervisor_site import BIN, SLEEP, Site
+from tests.support.manual.doc_page import DocPage
+from tests.support.nodes.cluster import RealNode
 
 pytestmark = pytest.mark.timeout(300)
 GUIDE = DocPage("migration/from-supervisord.md")

@@ -10,11 +10,11 @@ import psutil
 import pytest
 
 from swarmd.rpc.json_calls import MAX_REQUEST_BYTES
-from tests.support.advice import follow
-from tests.support.cluster import RealNode, wait
-from tests.support.quorum import suspend
-from tests.support.shell import Shell
-from tests.support.unix_users import User, open_to_users
+from tests.support.consistency.quorum import suspend
+from tests.support.manual.advice import follow
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.nodes.shell import Shell
+from tests.support.nodes.unix_users import User, open_to_users
 
 COMPOSE = """
 x-app: &app

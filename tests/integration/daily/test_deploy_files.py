@@ -7,9 +7,9 @@ import shutil
 import psutil
 import pytest
 
-from tests.support.advice import follow
-from tests.support.cluster import RealNode
-from tests.support.shell import Shell
+from tests.support.manual.advice import follow
+from tests.support.nodes.cluster import RealNode
+from tests.support.nodes.shell import Shell
 
 COMPOSE = """
 services:

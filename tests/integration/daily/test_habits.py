@@ -5,8 +5,8 @@ import signal
 
 import pytest
 
-from tests.support.cluster import RealNode
-from tests.support.shell import Shell
+from tests.support.nodes.cluster import RealNode
+from tests.support.nodes.shell import Shell
 
 COMPOSE = "services: {{{}: {{image: host, network_mode: host, command: sh -c '{}'}}}}"
 START = "start {0} --detach -- sh -c 'echo {0} speaks; exec sleep 1d'"

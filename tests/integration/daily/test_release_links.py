@@ -6,8 +6,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.support.cluster import RealNode
-from tests.support.shell import Shell
+from tests.support.nodes.cluster import RealNode
+from tests.support.nodes.shell import Shell
 
 COMPOSE = """
 services:

@@ -9,8 +9,8 @@ import re
 import time
 from pathlib import Path
 
-from tests.support.cluster import RealNode, wait
-from tests.support.shell import COLUMNS, Shell
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.nodes.shell import COLUMNS, Shell
 
 SNAPSHOT = Path(__file__).with_name("screens.txt")
 COMPOSE = """

@@ -10,10 +10,10 @@ import sys
 import psutil
 import pytest
 
-from tests.support.advice import follow
-from tests.support.cluster import RealNode, wait
-from tests.support.shell import Shell
-from tests.support.unix_users import User, open_to_users
+from tests.support.manual.advice import follow
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.nodes.shell import Shell
+from tests.support.nodes.unix_users import User, open_to_users
 
 SYSTEM = "/usr/bin:/bin"
 

@@ -5,7 +5,7 @@ import json
 from swarmd import api
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import wait
+from tests.support.nodes.cluster import wait
 
 _PROGRAM = 'echo {{.Node.Hostname}} >> "$DATA_DIRECTORY/starts"; exec sleep 1000'
 

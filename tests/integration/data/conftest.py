@@ -1,7 +1,7 @@
 import pytest
 
 from tests.integration.data.cluster import join
-from tests.support.cluster import RealNode
+from tests.support.nodes.cluster import RealNode
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ import itertools
 import json
 import threading
 
-from tests.support.cluster import wait
+from tests.support.nodes.cluster import wait
 
 _SETUP = "import os, sys\nos.environ['DJANGO_SETTINGS_MODULE'] = 'shop.settings'\n"
 _FIELDS = "name = models.TextField()", "done = models.BooleanField(default=False)"

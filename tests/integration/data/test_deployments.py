@@ -5,9 +5,9 @@ import json
 import pytest
 
 from tests.integration.data.cluster import ctl, directory, listed, wait_error, wait_starts
-from tests.support.advice import follow
-from tests.support.cluster import RealNode
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
+from tests.support.manual.advice import follow
+from tests.support.nodes.cluster import RealNode
 
 JOB = {"mode": "replicated-job"}
 

@@ -15,10 +15,10 @@ from tests.integration.data.cluster import (
     wait_error,
     wait_starts,
 )
-from tests.support.advice import follow
-from tests.support.cluster import RealNode, wait
-from tests.support.docker_engine import IMAGE, docker_daemon, remove_task_files
-from tests.support.sandbox import SLEEP
+from tests.support.manual.advice import follow
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.nodes.sandbox import SLEEP
+from tests.support.servers.docker_engine import IMAGE, docker_daemon, remove_task_files
 
 
 def test_wiped_disk_is_refused_without_a_manager_and_then_reported(one, two):

@@ -21,8 +21,8 @@ from tests.integration.data.cluster import (
     wait_error,
     wait_starts,
 )
-from tests.support.cluster import RealNode, wait
-from tests.support.disks import fill, tmpfs_mounts
+from tests.support.faults.disks import fill, tmpfs_mounts
+from tests.support.nodes.cluster import RealNode, wait
 
 
 @pytest.fixture(scope="module")

@@ -15,10 +15,15 @@ from tests.integration.data.cluster import (
     wait_error,
     wait_starts,
 )
-from tests.support.advice import follow
-from tests.support.cluster import RealNode, wait
+from tests.support.manual.advice import follow
+from tests.support.nodes.cluster import RealNode, wait
 from tests.support.paths import ROOT
-from tests.support.releases import UpgradableNode, check_out, install_release, switch_release
+from tests.support.versions.releases import (
+    UpgradableNode,
+    check_out,
+    install_release,
+    switch_release,
+)
 
 
 def test_replica_returns_after_removal_and_rejoin(one, two):

@@ -14,8 +14,8 @@ from tests.integration.data.cluster import (
     swarmd,
     wait_starts,
 )
-from tests.support.advice import follow
-from tests.support.cluster import RealNode, wait
+from tests.support.manual.advice import follow
+from tests.support.nodes.cluster import RealNode, wait
 
 HELD = "the data directory of db.1"
 

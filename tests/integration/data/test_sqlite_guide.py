@@ -18,13 +18,13 @@ from tests.integration.data.cluster import (
     wait_error,
 )
 from tests.integration.data.django_shop import Client, write_app
-from tests.support.advice import follow
-from tests.support.cluster import RealNode, wait
-from tests.support.doc_page import DocPage
-from tests.support.ports import free_port
-from tests.support.sandbox import visible_directory
-from tests.support.system_python import PYTHON, require_modules
-from tests.support.unix_users import NAMES, User, open_to_users
+from tests.support.apps.system_python import PYTHON, require_modules
+from tests.support.host.ports import free_port
+from tests.support.manual.advice import follow
+from tests.support.manual.doc_page import DocPage
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.nodes.sandbox import visible_directory
+from tests.support.nodes.unix_users import NAMES, User, open_to_users
 
 PAGE = DocPage("workloads/sqlite.md")
 

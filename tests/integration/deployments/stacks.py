@@ -4,7 +4,7 @@ import json
 import subprocess
 import sys
 
-from tests.support.cluster import ROOT
+from tests.support.nodes.cluster import ROOT
 
 QUICK = {"monitor": "100ms"}
 

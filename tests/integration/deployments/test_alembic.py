@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 from tests.integration.deployments.stacks import ctl, served, write_release
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 from tests.support.paths import ROOT
 
 ALEMBIC = shutil.which("alembic")

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.artifact_server import artifact_server, pin, tar_of
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.servers.artifact_server import artifact_server, pin, tar_of
 
 SCRIPT = b'#!/bin/sh\necho "in ${PWD#"${ARTIFACT_DIRECTORY%/*}"/}."\nexec sleep 10000\n'
 

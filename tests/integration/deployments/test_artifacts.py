@@ -14,8 +14,14 @@ from swarmd.api.settings import options
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
-from tests.support.artifact_server import ArtifactServer, artifact_server, entry, pin, tar_of
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.servers.artifact_server import (
+    ArtifactServer,
+    artifact_server,
+    entry,
+    pin,
+    tar_of,
+)
 
 FAST = ("--update-monitor=100ms", "--rollback-monitor=100ms", "--timeout=120")
 USER = "nobody" if os.getuid() == 0 else pwd.getpwuid(os.getuid()).pw_name

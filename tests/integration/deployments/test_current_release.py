@@ -15,10 +15,10 @@ import pytest
 
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import RealNode, wait
-from tests.support.disks import tmpfs_mounts
+from tests.support.faults.disks import tmpfs_mounts
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import RealNode, wait
 from tests.support.paths import ROOT
-from tests.support.ports import free_port
 
 FAST = ("--update-monitor=100ms", "--rollback-monitor=100ms", "--restart-delay=100ms")
 HEALTH = ("--health-cmd=test -e healthy", "--health-interval=100ms", "--health-retries=3")

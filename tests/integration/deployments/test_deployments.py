@@ -7,7 +7,7 @@ import signal
 import pytest
 
 from tests.integration.deployments.stacks import ctl, served, spawn, write_release
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = pytest.mark.timeout(300)
 

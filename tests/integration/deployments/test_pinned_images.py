@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import RealNode
-from tests.support.docker_registry import Registry, _digest, build_image
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import RealNode
+from tests.support.servers.docker_registry import Registry, _digest, build_image
 
 pytestmark = pytest.mark.timeout(120)
 OLD, NEW = build_image("old"), build_image("new")

@@ -5,9 +5,14 @@ import json
 import pytest
 
 from tests.integration.deployments.stacks import ctl, served, write_release
-from tests.support.cluster import wait
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
-from tests.support.releases import UpgradableNode, check_out, install_release, switch_release
+from tests.support.versions.releases import (
+    UpgradableNode,
+    check_out,
+    install_release,
+    switch_release,
+)
 
 pytestmark = pytest.mark.timeout(300)
 

@@ -10,7 +10,7 @@ import pytest
 
 from tests.integration.deployments.listings import services, versions
 from tests.integration.deployments.stacks import ctl
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = pytest.mark.timeout(300)
 # The monitor period of a broken release must outlast any pause of the test machine.

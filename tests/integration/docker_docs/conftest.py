@@ -19,7 +19,7 @@ from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.server import make_server
 from swarmd.store import MemoryBackend, Store
 from tests.integration.rpc.probe import SERVER_CERTIFICATES, run_server
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from tests.unit.manager.control.calls import SingleManager
 from workers.manager.control.pages import PagesServicer
 from workers.manager.control.server import ControlServicer

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Iterator
 import pytest
 
 from swarmd.state.state_dir import StateDir
-from tests.support.docker_engine import (
+from tests.support.servers.docker_engine import (
     Dockerd,
     DockerEngine,
     docker_daemon,

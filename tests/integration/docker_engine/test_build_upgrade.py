@@ -8,11 +8,11 @@ import subprocess
 import psutil
 import pytest
 
-from tests.support.cluster import wait
-from tests.support.docker_engine import IMAGE
+from tests.support.consistency.quorum import join_environment
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
-from tests.support.quorum import join_environment
-from tests.support.releases import (
+from tests.support.servers.docker_engine import IMAGE
+from tests.support.versions.releases import (
     RELEASES,
     UpgradableNode,
     check_out,

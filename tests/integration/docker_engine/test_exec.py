@@ -11,9 +11,9 @@ import pytest
 
 from swarmd.config import ENGINE_API_SOCKET
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import RealNode, wait
-from tests.support.docker_engine import IMAGE, Dockerd, remove_task_files
-from tests.support.exec_client import run_ctl, spawn_ctl
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.nodes.exec_client import run_ctl, spawn_ctl
+from tests.support.servers.docker_engine import IMAGE, Dockerd, remove_task_files
 
 pytestmark = pytest.mark.timeout(240)
 

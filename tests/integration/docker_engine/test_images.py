@@ -6,10 +6,11 @@ import io
 import pytest
 
 from swarmd.api.runtime.images import identifier
-from tests.support import disks, docker_registry
-from tests.support.cluster import RealNode, wait
-from tests.support.docker_engine import docker_daemon, docker_engine, registry
-from tests.support.sandbox import SECONDS, ctl
+from tests.support.faults import disks
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.nodes.sandbox import SECONDS, ctl
+from tests.support.servers import docker_registry
+from tests.support.servers.docker_engine import docker_daemon, docker_engine, registry
 from workers.agent.executors.docker import pulled_images
 
 pytestmark = pytest.mark.timeout(240)

@@ -13,8 +13,8 @@ from swarmd.cli.containers import clean_up_containers
 from swarmd.cli.main import main
 from swarmd.errors import UnavailableError
 from swarmd.state.state_dir import StateDir
-from tests.support import builders
-from tests.support.docker_engine import (
+from tests.support.objects import builders
+from tests.support.servers.docker_engine import (
     DockerEngine,
     docker_engine,
     make_dependencies,

@@ -8,8 +8,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
-from tests.support import builders
-from tests.support.docker_engine import (
+from tests.support.objects import builders
+from tests.support.servers.docker_engine import (
     IMAGE,
     DockerEngine,
     container_task,
@@ -18,7 +18,7 @@ from tests.support.docker_engine import (
     remove_task_files,
     secret_file,
 )
-from tests.support.health_checks import next_verdict, wait_unhealthy
+from tests.support.servers.health_checks import next_verdict, wait_unhealthy
 from workers.agent.executors.docker.controller import DockerController
 from workers.agent.executors.errors import (
     AlreadyStartedError,

@@ -3,10 +3,10 @@
 import pytest
 
 from swarmd.api.conditions import TaskCondition
-from tests.support.cluster import RealNode, wait
-from tests.support.docker_engine import IMAGE, docker_daemon
-from tests.support.exec_client import run_ctl
-from tests.support.sandbox import SECONDS, ctl
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.nodes.exec_client import run_ctl
+from tests.support.nodes.sandbox import SECONDS, ctl
+from tests.support.servers.docker_engine import IMAGE, docker_daemon
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from swarmd import api
-from tests.support.docker_engine import DockerEngine, container_task, read_output
+from tests.support.servers.docker_engine import DockerEngine, container_task, read_output
 from workers.agent.executors.docker.controller import DockerController
 from workers.agent.executors.errors import ExecutorError
 

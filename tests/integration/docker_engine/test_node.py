@@ -12,10 +12,16 @@ from docker import APIClient
 from swarmd import api
 from swarmd.ctl.stacks import local_images
 from swarmd.state.state_dir import StateDir
-from tests.support import builders
-from tests.support.cluster import RealNode, wait
-from tests.support.docker_engine import IMAGE, Dockerd, config_file, remove_task_files, secret_file
-from tests.support.shell import Shell
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.nodes.shell import Shell
+from tests.support.objects import builders
+from tests.support.servers.docker_engine import (
+    IMAGE,
+    Dockerd,
+    config_file,
+    remove_task_files,
+    secret_file,
+)
 
 pytestmark = pytest.mark.timeout(120)
 

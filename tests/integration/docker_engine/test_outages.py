@@ -11,8 +11,8 @@ from swarmd import api
 from swarmd.common.clock import SystemClock
 from swarmd.errors import CannotBootError
 from swarmd.state.state_dir import StateDir
-from tests.support import builders
-from tests.support.docker_engine import (
+from tests.support.objects import builders
+from tests.support.servers.docker_engine import (
     Dockerd,
     DockerEngine,
     docker_engine,
@@ -22,7 +22,7 @@ from tests.support.docker_engine import (
     state_directory,
     tcp_proxy,
 )
-from tests.support.host_engine import eventually
+from tests.support.servers.host_engine import eventually
 from workers.agent.executors.docker.controller import DockerController
 from workers.agent.executors.docker.executor import DockerExecutor
 from workers.agent.executors.errors import (

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import docker_registry
-from tests.support.docker_engine import Dockerd, DockerEngine, registry, registry_auth
+from tests.support.servers import docker_registry
+from tests.support.servers.docker_engine import Dockerd, DockerEngine, registry, registry_auth
 from workers.agent.executors.errors import RejectedError
 
 pytestmark = pytest.mark.timeout(60)

@@ -9,7 +9,7 @@ import pytest
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.state.state_dir import StateDir
-from tests.support.docker_engine import Dockerd, DockerEngine, docker_daemon, docker_engine
+from tests.support.servers.docker_engine import Dockerd, DockerEngine, docker_daemon, docker_engine
 from workers.agent.executors.docker.controller import DockerController
 from workers.agent.executors.errors import ExecutorError, TemporaryError
 

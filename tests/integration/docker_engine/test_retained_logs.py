@@ -7,7 +7,7 @@ import pytest
 from swarmd import api
 from swarmd.api.runtime import task_logs
 from swarmd.common.clock import SystemClock
-from tests.support.docker_engine import DockerEngine, container_task, read_output
+from tests.support.servers.docker_engine import DockerEngine, container_task, read_output
 from workers.agent.task_logs.archive import LogArchive
 from workers.agent.task_logs.merge import merge
 from workers.agent.task_logs.retained import RetainedLogs

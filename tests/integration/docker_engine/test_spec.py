@@ -9,15 +9,15 @@ import pytest
 from swarmd import api
 from swarmd.api.runtime import secret_env
 from swarmd.api.scheduling import resources
-from tests.support import builders
-from tests.support.docker_engine import (
+from tests.support.objects import builders
+from tests.support.servers.docker_engine import (
     DockerEngine,
     config_file,
     make_dependencies,
     network,
     secret_file,
 )
-from tests.support.host_engine import eventually
+from tests.support.servers.host_engine import eventually
 from workers.agent.executors import Dependencies, MountedVolume
 from workers.agent.executors.errors import ExecutorError, RejectedError
 

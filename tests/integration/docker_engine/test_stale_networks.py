@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.docker_engine import docker_daemon, docker_engine
+from tests.support.servers.docker_engine import docker_daemon, docker_engine
 from workers.agent.executors import AttachedNetwork
 from workers.agent.executors.errors import ExecutorError
 

@@ -13,9 +13,9 @@ from swarmd import api
 from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
-from tests.support.disks import fill, tmpfs_mounts
-from tests.support.docker_engine import Dockerd, DockerEngine, docker_engine, tcp_proxy
-from tests.support.host_engine import eventually
+from tests.support.faults.disks import fill, tmpfs_mounts
+from tests.support.servers.docker_engine import Dockerd, DockerEngine, docker_engine, tcp_proxy
+from tests.support.servers.host_engine import eventually
 from workers.agent.executors.docker import outages, processes
 from workers.agent.executors.docker.controller import DockerController
 from workers.agent.executors.docker.errors import EngineLostError

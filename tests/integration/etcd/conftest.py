@@ -11,7 +11,7 @@ from swarmd.common.clock import SystemClock
 from swarmd.security.encryption import RecordCipher
 from swarmd.store import Store
 from swarmd.store.etcd import EtcdBackend, EtcdClient, EtcdLease
-from tests.support.etcd import Member, Quorum, skip_reason
+from tests.support.servers.etcd import Member, Quorum, skip_reason
 
 OpenStore = Callable[[Member], Store]
 

@@ -18,7 +18,7 @@ from tests.integration.etcd.stores import (
     run_follower,
     wait_for,
 )
-from tests.support.etcd import Quorum
+from tests.support.servers.etcd import Quorum
 
 # ruff: noqa: SIM117 - nested blocks show the lifetime of each manager
 pytestmark = pytest.mark.timeout(120)

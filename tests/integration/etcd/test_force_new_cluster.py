@@ -15,7 +15,7 @@ from swarmd.api.protos import raftpb_pb2 as raftpb
 from swarmd.api.protos.raftlog_pb2 import LogHardState
 from swarmd.errors import UnavailableError
 from swarmd.store.etcd import EtcdClient, wal
-from tests.support.etcd import Member, Quorum
+from tests.support.servers.etcd import Member, Quorum
 from workers.etcd import wal_recovery
 
 pytestmark = pytest.mark.timeout(120)

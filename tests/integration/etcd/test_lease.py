@@ -12,8 +12,8 @@ from swarmd.store.etcd import EtcdClient
 from swarmd.store.etcd.lease import GUARD_SOCKET
 from tests.integration.etcd.conftest import make_store
 from tests.integration.etcd.stores import create, get_lease_id, names
-from tests.support.cluster import wait
-from tests.support.etcd import Member, Quorum
+from tests.support.nodes.cluster import wait
+from tests.support.servers.etcd import Member, Quorum
 from workers.etcd.lease_guard import LeaseGuard
 
 # ruff: noqa: SIM117 - nested blocks show the lifetime of each manager

@@ -11,7 +11,7 @@ from swarmd.state.state_dir import StateDir
 from swarmd.store import AlwaysHeld, MemoryBackend, Store
 from swarmd.store.etcd import EtcdClient
 from tests.fakes.clock import FakeClock
-from tests.support.etcd import Member, Quorum
+from tests.support.servers.etcd import Member, Quorum
 from tests.unit.store.backends import LosableLease
 from workers.manager.membership.quorum.addresses import AddressBook, AddressSync
 from workers.manager.membership.quorum.members import Membership

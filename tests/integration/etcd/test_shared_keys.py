@@ -13,7 +13,7 @@ from swarmd.store import Deleted, Select, Store, Updated
 from swarmd.store.etcd import EtcdBackend, EtcdClient, EtcdLease, keys
 from swarmd.store.etcd.key_record import KeyRecord
 from tests.integration.etcd.stores import create, names, relabel, run_follower, wait_for
-from tests.support.etcd import Member, Quorum
+from tests.support.servers.etcd import Member, Quorum
 
 # ruff: noqa: SIM117 - nested blocks show the lifetime of each manager
 pytestmark = pytest.mark.timeout(120)

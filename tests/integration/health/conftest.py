@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.support import docker_engine, host_engine
-from tests.support.task_runner import TaskRunner
+from tests.support.servers import docker_engine, host_engine
+from tests.support.servers.task_runner import TaskRunner
 
 
 @pytest.fixture(scope="session")

@@ -8,9 +8,9 @@ import pytest
 
 from swarmd import api
 from swarmd.api import conditions
-from tests.support.docker_engine import network
-from tests.support.host_engine import eventually
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
+from tests.support.servers.docker_engine import network
+from tests.support.servers.host_engine import eventually
 
 pytestmark = pytest.mark.timeout(240)
 State = api.TaskState

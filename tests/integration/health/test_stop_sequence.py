@@ -11,7 +11,7 @@ from swarmd.api import conditions
 from swarmd.api.conditions import StopReason
 from swarmd.api.replicas import overlap
 from swarmd.common.concurrency import OwnedTasks
-from tests.support.host_engine import eventually, supervisorctl
+from tests.support.servers.host_engine import eventually, supervisorctl
 
 pytestmark = pytest.mark.timeout(240)
 State = api.TaskState

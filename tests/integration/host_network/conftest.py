@@ -1,6 +1,6 @@
 import pytest
 
-from tests.support.two_hosts import running_site
+from tests.support.network.two_hosts import running_site
 
 
 @pytest.fixture(scope="module")

@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
-from tests.support.cluster import wait
-from tests.support.two_hosts import ask, sh
+from tests.support.network.two_hosts import ask, sh
+from tests.support.nodes.cluster import wait
 
 SERVER = """
 import socket

@@ -4,9 +4,9 @@ import os
 import signal
 
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import wait
-from tests.support.quorum import suspend
-from tests.support.two_hosts import ask
+from tests.support.consistency.quorum import suspend
+from tests.support.network.two_hosts import ask
+from tests.support.nodes.cluster import wait
 
 
 def test_agent_restart_without_the_file_and_without_a_manager(site):

@@ -6,9 +6,9 @@ import signal
 import pytest
 
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import wait
-from tests.support.releases import check_out, install_release
-from tests.support.two_hosts import sh
+from tests.support.network.two_hosts import sh
+from tests.support.nodes.cluster import wait
+from tests.support.versions.releases import check_out, install_release
 from workers.names.setup import load_snapshot
 
 

@@ -9,10 +9,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.fakes.running_node import freeze
-from tests.support.cluster import wait
-from tests.support.namespaces import enter_network_namespace
-from tests.support.networks import NetNode, lan
-from tests.support.two_hosts import STUB, VPN_RULES, Site, ask, sh
+from tests.support.host.namespaces import enter_network_namespace
+from tests.support.network.networks import NetNode, lan
+from tests.support.network.two_hosts import STUB, VPN_RULES, Site, ask, sh
+from tests.support.nodes.cluster import wait
 
 
 @contextlib.contextmanager

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.support.cluster import wait
-from tests.support.two_hosts import sh
+from tests.support.network.two_hosts import sh
+from tests.support.nodes.cluster import wait
 
 ERROR = "syntax error"
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.integration.https.sites import Cluster, single_node
-from tests.support.networks import Lan, lan
+from tests.support.network.networks import Lan, lan
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -11,10 +11,10 @@ import psutil
 
 from swarmd.state.state_dir import StateDir
 from tests.interop.net_nodes import ctl
-from tests.support.acme import Client, Response
-from tests.support.cluster import wait
-from tests.support.networks import Host, Lan, NetNode
-from tests.support.system_python import PYTHON
+from tests.support.apps.system_python import PYTHON
+from tests.support.network.networks import Host, Lan, NetNode
+from tests.support.nodes.cluster import wait
+from tests.support.servers.acme import Client, Response
 
 OPTIONS = ("--networks=auto", "--engine-addr=supervisor://")
 APPLICATION = r"""

@@ -11,10 +11,10 @@ import pytest
 
 from tests.integration.https.sites import Cluster
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
-from tests.support.cluster import ROOT, wait
-from tests.support.conntrack import remaining_seconds
-from tests.support.networks import lan
-from tests.support.system_python import PYTHON, require_modules
+from tests.support.apps.system_python import PYTHON, require_modules
+from tests.support.network.conntrack import remaining_seconds
+from tests.support.network.networks import lan
+from tests.support.nodes.cluster import ROOT, wait
 from workers.agent.networks.ingress.replica_addresses import NETWORK
 from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS
 

@@ -11,9 +11,9 @@ from acme.client import ClientV2
 from swarmd.api.protos.proxy_pb2 import ProxySettings
 from swarmd.common.https_adapter import HttpsAdapter
 from swarmd.security.certificates import key_pem
-from tests.support.acme import Pebble, pebble
-from tests.support.namespaces import enter_network_namespace
-from tests.support.networks import Lan
+from tests.support.host.namespaces import enter_network_namespace
+from tests.support.network.networks import Lan
+from tests.support.servers.acme import Pebble, pebble
 from workers.manager.features.proxy import acme_client, certificates
 
 NAME = "shop.test"

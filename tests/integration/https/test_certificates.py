@@ -7,11 +7,11 @@ import subprocess
 from pathlib import Path
 
 from tests.integration.https.sites import Cluster
-from tests.support.acme import Client, pebble
-from tests.support.advice import follow
-from tests.support.cluster import wait
-from tests.support.networks import Lan
-from tests.support.system_python import PYTHON
+from tests.support.apps.system_python import PYTHON
+from tests.support.manual.advice import follow
+from tests.support.network.networks import Lan
+from tests.support.nodes.cluster import wait
+from tests.support.servers.acme import Client, pebble
 
 
 def test_each_failure_names_its_fix(net: Lan, cluster: Cluster):

@@ -13,11 +13,11 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from tests.integration.https.sites import OPTIONS
 from tests.interop.net_nodes import ctl
-from tests.support.acme import Client, pebble
-from tests.support.browser import browser, skip_reason
-from tests.support.namespaces import enter_network_namespace
-from tests.support.networks import NetNode, lan
-from tests.support.system_python import PYTHON, require_modules
+from tests.support.apps.system_python import PYTHON, require_modules
+from tests.support.host.namespaces import enter_network_namespace
+from tests.support.network.networks import NetNode, lan
+from tests.support.servers.acme import Client, pebble
+from tests.support.servers.browser import browser, skip_reason
 
 STACK = f"""
 x-code: &code

@@ -9,11 +9,11 @@ import pytest
 
 from swarmd import api
 from tests.integration.https.sites import APPLICATION, OPTIONS, Cluster, is_listening
-from tests.support.acme import Client, Pebble, ResolvingNode, pebble
-from tests.support.advice import follow
-from tests.support.cluster import wait
-from tests.support.networks import Lan, NetNode
-from tests.support.system_python import PYTHON
+from tests.support.apps.system_python import PYTHON
+from tests.support.manual.advice import follow
+from tests.support.network.networks import Lan, NetNode
+from tests.support.nodes.cluster import wait
+from tests.support.servers.acme import Client, Pebble, ResolvingNode, pebble
 
 NAME, URL = "shop.test", "https://shop.test"
 BALANCER = """

@@ -11,11 +11,11 @@ import pytest
 
 from swarmd.state.state_dir import StateDir
 from tests.integration.https.sites import APPLICATION, OPTIONS, Cluster, nginx_master
-from tests.support.acme import Client
-from tests.support.cluster import wait
-from tests.support.networks import Lan, NetNode
-from tests.support.system_python import PYTHON
-from tests.support.two_hosts import sh
+from tests.support.apps.system_python import PYTHON
+from tests.support.network.networks import Lan, NetNode
+from tests.support.network.two_hosts import sh
+from tests.support.nodes.cluster import wait
+from tests.support.servers.acme import Client
 
 pytestmark = pytest.mark.timeout(300)
 URL = "https://shop.internal"

@@ -13,10 +13,10 @@ from tests.integration.https.sites import OPTIONS, Cluster, default_nginx, nginx
 from tests.integration.https.visitors import CHAT, Visitors, websocket
 from tests.integration.networks.cluster import sh
 from tests.interop.net_nodes import restart
-from tests.support.cluster import wait
-from tests.support.networks import Lan, NetNode
+from tests.support.apps.system_python import PYTHON, require_modules
+from tests.support.network.networks import Lan, NetNode
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
-from tests.support.system_python import PYTHON, require_modules
 
 URL = "https://shop.internal"
 

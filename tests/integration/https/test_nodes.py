@@ -19,11 +19,11 @@ from tests.integration.https.sites import (
     nginx_master,
     single_node,
 )
-from tests.support import disks
-from tests.support.cluster import wait
-from tests.support.conntrack import remaining_seconds
-from tests.support.networks import Host, Lan, NetNode
-from tests.support.two_hosts import SiteNode, sh
+from tests.support.faults import disks
+from tests.support.network.conntrack import remaining_seconds
+from tests.support.network.networks import Host, Lan, NetNode
+from tests.support.network.two_hosts import SiteNode, sh
+from tests.support.nodes.cluster import wait
 from workers.agent.networks.proxy.config import TEMPORARY_DIRECTORY
 
 URL = "https://shop.internal"

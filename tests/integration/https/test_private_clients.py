@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from tests.integration.https.sites import Cluster, default_nginx, is_listening
-from tests.support.cluster import wait
+from tests.support.nodes.cluster import wait
 
 URL = "https://shop.internal"
 REFUSED = "000"

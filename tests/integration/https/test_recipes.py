@@ -14,9 +14,9 @@ import pytest
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from tests.integration.https.sites import OPTIONS, Cluster, include
-from tests.support.cluster import wait
-from tests.support.doc_page import DocPage
-from tests.support.networks import Lan, NetNode
+from tests.support.manual.doc_page import DocPage
+from tests.support.network.networks import Lan, NetNode
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
 
 URL = "https://shop.internal"

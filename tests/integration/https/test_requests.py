@@ -15,10 +15,10 @@ from tests.integration.https.sites import (
     send,
     single_node,
 )
-from tests.support.acme import Client
-from tests.support.advice import follow
-from tests.support.cluster import wait
-from tests.support.networks import lan
+from tests.support.manual.advice import follow
+from tests.support.network.networks import lan
+from tests.support.nodes.cluster import wait
+from tests.support.servers.acme import Client
 
 URL = "https://shop.internal"
 NAMES = "shop.internal,other.internal,www.shop.internal=shop.internal,*.wild.internal"

@@ -22,10 +22,10 @@ import psutil
 import pytest
 
 from tests.integration.https.sites import include, nginx_directory, nginx_master, send, single_node
-from tests.support.cluster import wait
-from tests.support.networks import lan
+from tests.support.apps.system_python import PYTHON, require_modules
+from tests.support.network.networks import lan
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
-from tests.support.system_python import PYTHON, require_modules
 from workers.agent.networks.proxy import files
 
 URL = "https://shop.internal"

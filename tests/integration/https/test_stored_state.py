@@ -11,13 +11,13 @@ from tests.integration.https.sites import (
     single_node,
 )
 from tests.interop.net_nodes import UpgradableNetNode
-from tests.support.acme import Client, pebble
-from tests.support.cluster import wait
-from tests.support.networks import Lan, NetNode
+from tests.support.consistency.quorum import join_environment
+from tests.support.network.networks import Lan, NetNode
+from tests.support.nodes.cluster import wait
+from tests.support.nodes.unix_users import NAMES, User, open_to_users
 from tests.support.paths import ROOT
-from tests.support.quorum import join_environment
-from tests.support.releases import RELEASES, check_out, install_release, switch_release
-from tests.support.unix_users import NAMES, User, open_to_users
+from tests.support.servers.acme import Client, pebble
+from tests.support.versions.releases import RELEASES, check_out, install_release, switch_release
 
 URL = "https://shop.internal"
 

@@ -11,10 +11,10 @@ import pytest
 from tests.integration.https.sites import OPTIONS
 from tests.integration.https.visitors import CHAT, Visitors, websocket
 from tests.interop.net_nodes import ctl, restart
-from tests.support import quorum
-from tests.support.acme import Client, pebble
-from tests.support.networks import Lan, NetNode, lan
-from tests.support.system_python import PYTHON, require_modules
+from tests.support.apps.system_python import PYTHON, require_modules
+from tests.support.consistency import quorum
+from tests.support.network.networks import Lan, NetNode, lan
+from tests.support.servers.acme import Client, pebble
 
 LIFETIME = 60  # seconds; a renewal has a third of this to reach every node
 STACK = f"""

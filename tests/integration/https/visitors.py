@@ -10,10 +10,10 @@ from http.client import HTTPException
 
 from cryptography import x509
 
-from tests.support.acme import Client
-from tests.support.cluster import wait
-from tests.support.networks import Host
-from tests.support.system_python import PYTHON
+from tests.support.apps.system_python import PYTHON
+from tests.support.network.networks import Host
+from tests.support.nodes.cluster import wait
+from tests.support.servers.acme import Client
 
 CHAT = """
 import asyncio, os, websockets

@@ -5,8 +5,8 @@ from collections import Counter
 
 import pytest
 
-from tests.support.cluster import wait
-from tests.support.mesh import MeshLan, mesh
+from tests.support.network.mesh import MeshLan, mesh
+from tests.support.nodes.cluster import wait
 
 CONTAINER, PROCESS = "10.255.1.1", "10.255.1.2"
 

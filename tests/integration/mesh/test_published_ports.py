@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from tests.support.mesh import VIRTUAL_IP, MeshLan, mesh
+from tests.support.network.mesh import VIRTUAL_IP, MeshLan, mesh
 
 
 @pytest.fixture(scope="module", params=["1", "0"], ids=["bridges-filtered", "bridges-plain"])

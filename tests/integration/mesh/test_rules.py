@@ -7,10 +7,10 @@ from pathlib import Path
 
 from swarmd.common.clock import SystemClock
 from swarmd.system.commands import run, run_async
-from tests.support.cluster import wait
-from tests.support.conntrack import remaining_seconds
-from tests.support.namespaces import enter_network_namespace, in_network_namespace
-from tests.support.networks import lan
+from tests.support.host.namespaces import enter_network_namespace, in_network_namespace
+from tests.support.network.conntrack import remaining_seconds
+from tests.support.network.networks import lan
+from tests.support.nodes.cluster import wait
 from workers.agent.networks.ingress import conntrack, conntrack_timeouts, ruleset
 from workers.agent.networks.ingress.plan import Attachment, Peer, Plan, PublishedPort
 from workers.common.nftables import rules as module

@@ -13,11 +13,11 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.support.cluster import RealNode, wait
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import RealNode, wait
 from tests.support.paths import ROOT
-from tests.support.ports import free_port
-from tests.support.releases import UpgradableNode, check_out, install_release
-from tests.support.webhook import Webhook, webhook
+from tests.support.servers.webhook import Webhook, webhook
+from tests.support.versions.releases import UpgradableNode, check_out, install_release
 
 pytestmark = pytest.mark.timeout(300)
 

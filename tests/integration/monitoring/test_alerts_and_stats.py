@@ -10,9 +10,9 @@ from urllib.request import urlopen
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.support.cluster import RealNode, wait
-from tests.support.ports import free_port
-from tests.support.webhook import Webhook, webhook
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.servers.webhook import Webhook, webhook
 
 pytestmark = pytest.mark.timeout(240)
 MIB = 1 << 20

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import RealNode, wait
-from tests.support.doc_page import DocPage
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
+from tests.support.manual.doc_page import DocPage
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = [
     pytest.mark.timeout(300),

@@ -14,7 +14,7 @@ import pytest
 
 from swarmd.api.settings import options
 from swarmd.config import ENGINE_API_SOCKET
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 
 RUNS = 51
 TIMEOUT = 120

@@ -14,7 +14,7 @@ import pexpect
 import pytest
 
 from tests.fakes.running_node import freeze
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 from tests.support.paths import ROOT
 
 SCRIPT = "echo out; echo err >&2; sleep 1000"

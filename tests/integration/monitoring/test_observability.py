@@ -10,8 +10,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.cluster import RealNode
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import RealNode
 
 pytestmark = pytest.mark.timeout(120)
 

@@ -10,10 +10,10 @@ from urllib.request import urlopen
 import pytest
 import yaml
 
-from tests.support import etcd
-from tests.support.cluster import RealNode, wait
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import RealNode, wait
 from tests.support.paths import ROOT
-from tests.support.ports import free_port
+from tests.support.servers import etcd
 
 pytestmark = [
     pytest.mark.timeout(120),

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from swarmd import api
-from tests.support.cluster import wait
-from tests.support.networks import Host, Lan, NetNode
+from tests.support.network.networks import Host, Lan, NetNode
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
 from workers.agent.executors.supervisor.isolation import cgroup_mount
 

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.integration.networks.cluster import Cluster, sh
-from tests.support.cluster import wait
-from tests.support.networks import Host, NetNode, lan
+from tests.support.network.networks import Host, NetNode, lan
+from tests.support.nodes.cluster import wait
 from workers.agent.executors.supervisor.isolation import cgroup_mount
 from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS
 

@@ -4,8 +4,8 @@ import asyncio
 import contextlib
 from pathlib import Path
 
-from tests.support.dns_peers import EXTERNAL_NAME, query, upstream
-from tests.support.networks import lan
+from tests.support.network.dns_peers import EXTERNAL_NAME, query, upstream
+from tests.support.network.networks import lan
 from workers.agent.executors.docker.dns import redirect
 
 ENGINE, NODE = "10.9.9.1", "10.9.9.2"

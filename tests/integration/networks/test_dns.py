@@ -9,10 +9,10 @@ import pytest
 
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundNode, FoundTask
 from swarmd.state.dns_clients import DnsClient, DnsClients
-from tests.support.cluster import wait
-from tests.support.dns_server import NODE, DnsServerProcess, network, service
-from tests.support.memory_cap import memory_cap
-from tests.support.networks import lan
+from tests.support.faults.memory_cap import memory_cap
+from tests.support.network.dns_server import NODE, DnsServerProcess, network, service
+from tests.support.network.networks import lan
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
 
 GATEWAY = "10.20.0.2"

@@ -1,8 +1,8 @@
 """The links by which the DNS server identifies tasks do not accumulate."""
 
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import wait
-from tests.support.networks import NetNode, lan
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import wait
 
 
 def test_links_are_deleted_with_their_tasks_and_at_startup():

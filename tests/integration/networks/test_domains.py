@@ -9,8 +9,8 @@ import pytest
 from swarmd import api
 from swarmd.api.networking import domains
 from tests.integration.networks.cluster import Cluster, connects
-from tests.support.cluster import wait
-from tests.support.networks import NetNode, lan
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import wait
 from workers.agent.executors.supervisor.isolation import cgroup_mount
 
 NODE, PYTHON = "10.0.0.1", "/usr/bin/python3"

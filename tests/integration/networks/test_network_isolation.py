@@ -14,8 +14,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.integration.networks.cluster import SERVER, Cluster, connects, recipe, sh
-from tests.support.cluster import wait
-from tests.support.networks import NetNode, lan
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
 from workers.agent.executors.supervisor.isolation import cgroup_mount
 from workers.agent.networks.overlay.desired import VXLAN_IDS

@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from tests.support.cluster import wait
-from tests.support.networks import NetNode, lan
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
 
 OPTIONS = ("--networks=auto", "--engine-addr=supervisor://")

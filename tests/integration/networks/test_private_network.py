@@ -15,8 +15,8 @@ import pytest
 
 from tests.fakes.running_node import is_alive
 from tests.integration.networks.cluster import Cluster, connects, sh
-from tests.support.cluster import wait
-from tests.support.networks import Host, NetNode, lan
+from tests.support.network.networks import Host, NetNode, lan
+from tests.support.nodes.cluster import wait
 from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS
 from workers.agent.networks.overlay import firewall
 

@@ -10,8 +10,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import networks
-from tests.support.cluster import wait
-from tests.support.networks import NetNode, lan
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import wait
 
 SERVER = ("host", sys.executable, "-m", "http.server", "80")
 CLIENT = "import socket, sys; socket.create_connection(sys.argv[1:], 2)"

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.integration.networks.cluster import Cluster, connects, recipe, sh
-from tests.support.cluster import wait
-from tests.support.networks import Host, NetNode, lan
+from tests.support.network.networks import Host, NetNode, lan
+from tests.support.nodes.cluster import wait
 
 OPTIONS = ("--networks=auto", "--engine-addr=supervisor://")
 # The worker has only a private IPv4 address, as on most clouds.

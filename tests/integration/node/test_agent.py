@@ -22,9 +22,9 @@ from swarmd.system.etcd_program import find_etcd
 from tests.fakes.agent_node import MANAGER_NODE, ROOT, Node
 from tests.fakes.dispatcher import FakeDispatcher, serving
 from tests.fakes.executor import TaskBehaviour
-from tests.support import builders
-from tests.support.etcd import skip_reason
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
+from tests.support.objects import builders
+from tests.support.servers.etcd import skip_reason
 from tests.unit.security.builders import make_certificates
 from workers.agent.__main__ import main, run_agent
 from workers.agent.executors.choose import Engines

@@ -13,9 +13,10 @@ import pytest
 from swarmd.cli.doctor import disk, host, network
 from swarmd.config import NodeConfig
 from swarmd.state import peers_file
-from tests.support import disks, networks
-from tests.support.cluster import RealNode
-from tests.support.ports import free_port
+from tests.support.faults import disks
+from tests.support.host.ports import free_port
+from tests.support.network import networks
+from tests.support.nodes.cluster import RealNode
 
 NFTABLES_DROP = "nft 'add table inet fw; add chain inet fw incoming { type filter hook input priority 0; policy drop; }; add chain inet fw routed { type filter hook forward priority 0; policy drop; }'"  # noqa: E501
 IPTABLES_DROP = "iptables -P INPUT DROP; iptables -P FORWARD DROP"

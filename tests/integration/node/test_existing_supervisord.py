@@ -2,8 +2,8 @@
 
 import sys
 
-from tests.support.cluster import RealNode
-from tests.support.start_methods import start_under_supervisord
+from tests.support.nodes.cluster import RealNode
+from tests.support.versions.start_methods import start_under_supervisord
 
 
 def test_node_runs_under_existing_supervisord() -> None:

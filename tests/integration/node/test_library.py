@@ -4,7 +4,7 @@ import signal
 import subprocess
 import sys
 
-from tests.support.cluster import RealNode
+from tests.support.nodes.cluster import RealNode
 from tests.support.paths import ROOT
 
 

@@ -14,8 +14,8 @@ import pytest
 
 from swarmd.cli.supervisord import write_conf
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import RealNode, wait
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = pytest.mark.timeout(300)
 

@@ -15,7 +15,8 @@ import psutil
 import pytest
 
 from swarmd.errors import ExitStatus
-from tests.fakes.running_node import ROOT, RunningNode, eventually, is_alive
+from tests.fakes.running_node import ROOT, RunningNode, is_alive
+from tests.support.host.polling import eventually
 
 MEBIBYTE = 1 << 20
 SIGNAL_GAP_SECONDS = 0.3  # an earlier signal would be treated as a duplicate

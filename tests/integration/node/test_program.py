@@ -14,7 +14,8 @@ from swarmd.config import NodeConfig
 from swarmd.errors import ExitStatus
 from swarmd.ipc import messages
 from swarmd.ipc.messages import Alive, Configure, Failed, LogLevel, Managers, Ready, Stopping
-from tests.fakes.running_node import ROOT, eventually, is_alive
+from tests.fakes.running_node import ROOT, is_alive
+from tests.support.host.polling import eventually
 
 CHILD_SCRIPT = str(Path(ROOT) / "tests" / "fakes" / "worker.py")
 

@@ -7,7 +7,7 @@ from swarmd.cli.last_options import conf_path, options_before
 from swarmd.errors import ExitStatus
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
-from tests.support.cluster import RealNode
+from tests.support.nodes.cluster import RealNode
 
 
 def test_restart_keeps_options_and_switches_to_invoking_version() -> None:

@@ -11,9 +11,9 @@ import pytest
 
 from swarmd import api
 from swarmd.errors import ExitStatus
-from tests.support.cluster import RealNode, wait
-from tests.support.ports import free_port
-from tests.support.unit_host import Host
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.versions.unit_host import Host
 
 pytestmark = pytest.mark.timeout(300)
 

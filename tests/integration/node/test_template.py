@@ -10,7 +10,7 @@ import psutil
 import pytest
 
 from swarmd.supervision.template import Template
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 from workers.template import COMMON_MODULES
 
 SUBPROCESSES = ("manager", "agent")

@@ -8,7 +8,7 @@ import pytest
 from swarmd.cli.node_report import NodeReport
 from swarmd.config import ENGINE_API_SOCKET, user_socket
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import RealNode, free_port, wait
+from tests.support.nodes.cluster import RealNode, free_port, wait
 
 pytestmark = pytest.mark.timeout(180)
 

@@ -16,7 +16,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.integration.one_server.servers import MAIL_ADDRESS, Supervisord, Swarmd
-from tests.support.cluster import wait
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
 
 pytestmark = [

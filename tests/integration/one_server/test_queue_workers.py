@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import tasks
-from tests.support.cluster import RealNode
+from tests.support.nodes.cluster import RealNode
 
 WORKERS = """
 [program:worker]

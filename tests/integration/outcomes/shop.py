@@ -5,8 +5,8 @@ import json
 
 import psutil
 
-from tests.support.cluster import wait
-from tests.support.shell import Shell
+from tests.support.nodes.cluster import wait
+from tests.support.nodes.shell import Shell
 
 PROGRAM = """
 for fault in $NAME $NAME.$SLOT $NAME-$RELEASE; do test -e broken-$fault && exit 3; done

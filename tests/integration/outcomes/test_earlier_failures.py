@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.cluster import wait
+from tests.support.nodes.cluster import wait
 
 pytestmark = pytest.mark.timeout(240)
 

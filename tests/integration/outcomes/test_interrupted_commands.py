@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from tests.support.cluster import wait
+from tests.support.nodes.cluster import wait
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -3,7 +3,7 @@
 import subprocess
 import sys
 
-from tests.support.networks import Host, lan
+from tests.support.network.networks import Host, lan
 from tests.support.paths import ROOT
 
 SCRIPT = "from swarmd.rpc.sockets import default_route_host; print(default_route_host())"

@@ -18,7 +18,7 @@ from swarmd.rpc.channel import dial_control
 from swarmd.rpc.server import make_server
 from swarmd.store import MemoryBackend, Store
 from tests.integration.rpc.probe import SERVER_CERTIFICATES, run_server
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.control.calls import SingleManager
 from workers.manager.control.pages import PagesServicer, paginate
 from workers.manager.control.server import ControlServicer

@@ -31,7 +31,7 @@ from swarmd.security.identity import UnixAccount
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.integration.rpc.probe import CALLERS, SERVER_CERTIFICATES
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.calls.server import CallServer
 from workers.manager.relays.node_calls import shares
 from workers.manager.relays.node_calls.server import ANSWER_TIMEOUT_SECONDS, NodeCallRelay

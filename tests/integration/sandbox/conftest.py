@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.support.cluster import RealNode
-from tests.support.exec_client import run_ctl
-from tests.support.sandbox import SLEEP, Service, visible_directory
+from tests.support.nodes.cluster import RealNode
+from tests.support.nodes.exec_client import run_ctl
+from tests.support.nodes.sandbox import SLEEP, Service, visible_directory
 
 
 @pytest.fixture(scope="module")

@@ -11,11 +11,11 @@ import pytest
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
-from tests.support.cluster import wait
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import wait
+from tests.support.nodes.sandbox import SECONDS, Service, ctl
 from tests.support.paths import ROOT
-from tests.support.ports import free_port
-from tests.support.releases import UpgradableNode, check_out, install_release
-from tests.support.sandbox import SECONDS, Service, ctl
+from tests.support.versions.releases import UpgradableNode, check_out, install_release
 
 START_FIRST = ("--update-order=start-first", "--update-monitor=100ms")
 RECORDER = """cd "$DATA_DIRECTORY"

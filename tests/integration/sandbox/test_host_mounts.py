@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from tests.support.sandbox import ctl, open_directory
+from tests.support.nodes.sandbox import ctl, open_directory
 from workers.agent.executors.supervisor import directories
 
 NOBODY = pwd.getpwnam("nobody")

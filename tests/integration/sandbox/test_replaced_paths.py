@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import wait
-from tests.support.sandbox import SECONDS, ctl, open_directory
+from tests.support.nodes.cluster import wait
+from tests.support.nodes.sandbox import SECONDS, ctl, open_directory
 
 
 @pytest.fixture

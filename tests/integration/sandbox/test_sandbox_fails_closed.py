@@ -4,11 +4,11 @@ import pytest
 
 from swarmd import api
 from tests.fakes.running_node import is_alive
-from tests.support.cluster import RealNode, wait
-from tests.support.networks import NetNode, lan
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.nodes.sandbox import SECONDS, Service, ctl
 from tests.support.paths import ROOT
-from tests.support.releases import UpgradableNode, check_out, install_release
-from tests.support.sandbox import SECONDS, Service, ctl
+from tests.support.versions.releases import UpgradableNode, check_out, install_release
 
 
 class RestrictedNode(RealNode):

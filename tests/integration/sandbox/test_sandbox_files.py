@@ -13,9 +13,9 @@ import pytest
 from swarmd.features.task_usage import read_tasks
 from swarmd.state.state_dir import StateDir
 from swarmd.system.sandbox import landlock
-from tests.support.cluster import wait
-from tests.support.exec_client import run_ctl
-from tests.support.sandbox import PROBE, SECONDS, ctl, open_directory
+from tests.support.nodes.cluster import wait
+from tests.support.nodes.exec_client import run_ctl
+from tests.support.nodes.sandbox import PROBE, SECONDS, ctl, open_directory
 
 USERS = pytest.mark.parametrize("user", ["nobody", "root"])
 CONNECT = """/usr/bin/python3 -c '

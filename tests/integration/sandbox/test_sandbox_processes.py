@@ -8,9 +8,9 @@ import psutil
 import pytest
 
 from tests.fakes.running_node import is_alive
-from tests.support.cluster import wait
-from tests.support.exec_client import run_ctl, spawn_ctl
-from tests.support.sandbox import SECONDS, ctl, open_directory
+from tests.support.nodes.cluster import wait
+from tests.support.nodes.exec_client import run_ctl, spawn_ctl
+from tests.support.nodes.sandbox import SECONDS, ctl, open_directory
 from workers.agent.executors.supervisor.plugin.spawner import BURST_STARTS
 
 LIST_PROCESSES = 'for p in /proc/[0-9]*; do read c <$p/comm && echo "$c"; done; true'

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from tests.support.cluster import wait
-from tests.support.exec_client import run_ctl
-from tests.support.sandbox import SECONDS, ctl
+from tests.support.nodes.cluster import wait
+from tests.support.nodes.exec_client import run_ctl
+from tests.support.nodes.sandbox import SECONDS, ctl
 
 
 @pytest.fixture

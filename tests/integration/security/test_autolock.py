@@ -10,8 +10,8 @@ import pytest
 
 from swarmd.security import key_file, unlock_key
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import RealNode, wait
-from tests.support.quorum import WRONG_KEY
+from tests.support.consistency.quorum import WRONG_KEY
+from tests.support.nodes.cluster import RealNode, wait
 
 
 @pytest.fixture(scope="module")

@@ -23,9 +23,9 @@ from swarmd.security.identity import WORKER, Identity
 from swarmd.security.root_ca import RootCA
 from swarmd.state.state_dir import StateDir
 from tests.fakes.cfssl import FakeCfssl, serving, write_server_files
-from tests.support.cluster import RealNode, wait
-from tests.support.ports import free_port
-from tests.support.quorum import manager_token
+from tests.support.consistency.quorum import manager_token
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import RealNode, wait
 from tests.unit.security.builders import make_certificates
 
 NODE = Identity("n1", WORKER, "c1")

@@ -24,8 +24,8 @@ from swarmd.security.root_ca import RootCA
 from swarmd.state.peers_file import Remote
 from swarmd.state.state_dir import StateDir
 from swarmd.store import MemoryBackend, Store
-from tests.support import builders
-from tests.support.cluster import wait
+from tests.support.nodes.cluster import wait
+from tests.support.objects import builders
 from workers.agent.certificates.enrollment import enroll
 from workers.agent.certificates.renewal import Renewal
 from workers.agent.common.remotes import Remotes

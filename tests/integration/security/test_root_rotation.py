@@ -10,7 +10,7 @@ from swarmd import api
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.root_ca import RootCA, digest
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 
 ROTATION_SECONDS = 90.0
 

@@ -21,7 +21,7 @@ from swarmd import api
 from swarmd.security import unlock_key
 from swarmd.security.root_ca import RootCA
 from tests.fakes.running_node import is_alive
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 
 PAYLOAD = b"payload-of-a-secret-7f3a"
 TEMPLATED = b"payload-of-a-templated-config-91bc"

@@ -7,8 +7,8 @@ import sys
 import pytest
 
 from swarmd import api
-from tests.support.cluster import RealNode, wait
-from tests.support.releases import RELEASES, check_out
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.versions.releases import RELEASES, check_out
 
 ACCESS = """
 for path; do if test -r "$path" || test -w "$path"; then echo open; else echo closed; fi; done

@@ -8,8 +8,8 @@ import pytest
 from click.testing import CliRunner
 
 from swarmd.cli.main import main
-from tests.support.cluster import RealNode, wait
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import RealNode, wait
 
 MARKER = "m4rk3r"
 VALUE = f"{MARKER}Zq"

@@ -9,8 +9,8 @@ import signal
 import pytest
 
 from swarmd import api
-from tests.support import builders
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.objects import builders
 
 NUMBERS = itertools.count(1)  # for unique service names
 FAILING = r"failing: failed \d+ times: task: non-zero exit \(3\)"

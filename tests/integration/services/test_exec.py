@@ -14,8 +14,8 @@ import pytest
 
 from swarmd.api.lifecycle import one_off
 from tests.fakes.running_node import is_alive
-from tests.support.cluster import RealNode, wait
-from tests.support.exec_client import run_ctl, spawn_ctl
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.nodes.exec_client import run_ctl, spawn_ctl
 
 USER = "nobody" if os.getuid() == 0 else pwd.getpwuid(os.getuid()).pw_name
 SECONDS = 90

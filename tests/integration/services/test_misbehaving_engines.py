@@ -12,7 +12,7 @@ from swarmd import api
 from swarmd.common.clock import SystemClock
 from swarmd.state.state_dir import StateDir
 from tests.fakes.scripted_engine import VALID_RESPONSES, ScriptedEngine, scripted_engine
-from tests.support.docker_engine import state_directory
+from tests.support.servers.docker_engine import state_directory
 from workers.agent.executors.docker.executor import DockerExecutor
 from workers.agent.executors.errors import ExecutorError
 

@@ -8,7 +8,7 @@ import pytest
 from swarmd import api
 from tests.integration.deployments.listings import services, versions
 from tests.integration.deployments.stacks import ctl
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = pytest.mark.timeout(300)
 

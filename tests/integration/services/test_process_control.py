@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = pytest.mark.timeout(400)
 SECONDS = 90

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.support.cluster import RealNode
+from tests.support.nodes.cluster import RealNode
 
 pytestmark = [pytest.mark.timeout(300), pytest.mark.parametrize("kind", ["secret", "config"])]
 COMPOSE = """

@@ -11,8 +11,8 @@ import pytest
 
 from swarmd import api
 from tests.fakes.running_node import freeze
-from tests.support.cluster import RealNode, wait
-from tests.support.quorum import suspend
+from tests.support.consistency.quorum import suspend
+from tests.support.nodes.cluster import RealNode, wait
 
 KEY = b"correct-horse-battery-staple"
 PLAIN = b"listen 8080\n"

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 
 
 @pytest.fixture(scope="module")

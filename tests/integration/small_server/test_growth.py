@@ -12,12 +12,12 @@ import pytest
 
 from swarmd.state.state_dir import StateDir
 from tests.integration.networks.cluster import sh
-from tests.support import census
-from tests.support.cluster import wait
-from tests.support.docker_engine import IMAGE, docker_daemon
-from tests.support.exec_client import run_ctl
-from tests.support.networks import NetNode, lan
-from tests.support.sandbox import Service, ctl, visible_directory
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes import census
+from tests.support.nodes.cluster import wait
+from tests.support.nodes.exec_client import run_ctl
+from tests.support.nodes.sandbox import Service, ctl, visible_directory
+from tests.support.servers.docker_engine import IMAGE, docker_daemon
 from workers.agent.executors.supervisor.credentials import CredentialStore
 
 ROUNDS = 4

@@ -6,9 +6,9 @@ import subprocess
 import sys
 
 from tests.integration.networks.cluster import sh
-from tests.support.cluster import wait
-from tests.support.networks import NetNode, lan
-from tests.support.sandbox import ctl
+from tests.support.network.networks import NetNode, lan
+from tests.support.nodes.cluster import wait
+from tests.support.nodes.sandbox import ctl
 
 QUERY = """import dns.message, dns.query
 assert dns.query.udp(dns.message.make_query("web.swarm", "A"), "127.83.0.1", 1).answer"""

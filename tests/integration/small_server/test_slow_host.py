@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from swarmd.supervision import template, template_process
-from tests.fakes.running_node import SHORT_TIMEOUTS, RunningNode, eventually, is_alive
-from tests.support import cgroups
+from tests.fakes.running_node import SHORT_TIMEOUTS, RunningNode, is_alive
+from tests.support.host import cgroups
+from tests.support.host.polling import eventually
 from workers.agent.executors.supervisor import private_supervisord
 from workers.agent.executors.supervisor.messages import Limits
 

@@ -8,9 +8,9 @@ import pytest
 
 from swarmd.system.processes import oom_kills
 from tests.fakes.running_node import freeze
-from tests.support import cgroups
-from tests.support.cluster import RealNode, wait
-from tests.support.sandbox import Service, ctl, visible_directory
+from tests.support.host import cgroups
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.nodes.sandbox import Service, ctl, visible_directory
 from workers.agent.executors.supervisor.messages import Limits
 
 UPLOAD_BYTES = 100 << 20

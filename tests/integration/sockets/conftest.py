@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.sockets.sites import Site
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 
 
 @pytest.fixture(scope="module")

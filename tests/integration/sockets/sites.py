@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import RealNode, wait
-from tests.support.http_traffic import get
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
+from tests.support.network.http_traffic import get
+from tests.support.nodes.cluster import RealNode, wait
 
 CLIENTS = 2
 IS_ROOT = os.geteuid() == 0

@@ -17,8 +17,8 @@ from tests.integration.sockets.sites import (
     needs_gunicorn,
     traffic,
 )
-from tests.support.cluster import wait
-from tests.support.http_traffic import get
+from tests.support.network.http_traffic import get
+from tests.support.nodes.cluster import wait
 
 pytestmark = [pytest.mark.timeout(240), needs("/usr/sbin/nginx")]
 USER = "--user www-data" if IS_ROOT else ""

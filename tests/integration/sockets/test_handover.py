@@ -11,9 +11,9 @@ from tests.integration.sockets.sites import (
     needs_gunicorn,
     traffic,
 )
-from tests.support.cluster import wait
-from tests.support.http_traffic import get
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
+from tests.support.network.http_traffic import get
+from tests.support.nodes.cluster import wait
 
 pytestmark = [pytest.mark.timeout(240), needs_gunicorn, needs("curl", "/usr/sbin/nginx")]
 

@@ -13,8 +13,8 @@ import pytest
 
 from swarmd.system.sandbox.sandbox_support import find_obstacle
 from tests.integration.sockets.sites import FAST_CHECKS, IS_ROOT, START_FIRST
-from tests.support.cluster import wait
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import wait
 
 pytestmark = pytest.mark.timeout(240)
 as_root = pytest.mark.skipif(not IS_ROOT, reason="needs root")

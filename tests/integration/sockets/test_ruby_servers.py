@@ -6,9 +6,9 @@ import subprocess
 import pytest
 
 from tests.integration.sockets.sites import IS_ROOT, needs
-from tests.support import ruby
-from tests.support.cluster import wait
-from tests.support.conversion import Workspace
+from tests.support.apps import ruby
+from tests.support.nodes.cluster import wait
+from tests.support.objects.conversion import Workspace
 
 
 @needs("puma", "sidekiq", "redis-server", "curl")

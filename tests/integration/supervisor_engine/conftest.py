@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from swarmd.state.state_dir import StateDir
-from tests.support.host_engine import HostEngine, host_engine, state_directory
-from tests.support.releases import check_out
+from tests.support.servers.host_engine import HostEngine, host_engine, state_directory
+from tests.support.versions.releases import check_out
 from workers.agent.executors.supervisor import private_supervisord
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from swarmd import api
 from swarmd.common.clock import SystemClock
-from tests.support.host_engine import host_engine, state_directory
+from tests.support.servers.host_engine import host_engine, state_directory
 from workers.agent.executors.errors import GoneError
 from workers.agent.executors.supervisor.link import Notifications
 from workers.agent.executors.supervisor.messages import ProgramSettings

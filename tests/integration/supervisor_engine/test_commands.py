@@ -12,7 +12,7 @@ from swarmd.api import times
 from swarmd.api.lifecycle import reloads
 from swarmd.api.replicas import traits
 from tests.fakes.running_node import is_alive
-from tests.support.host_engine import (
+from tests.support.servers.host_engine import (
     HostEngine,
     first_line,
     host_task,

@@ -16,9 +16,9 @@ import pytest
 from swarmd import api
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
-from tests.support import builders
-from tests.support.disks import fill, tmpfs_mounts
-from tests.support.host_engine import (
+from tests.support.faults.disks import fill, tmpfs_mounts
+from tests.support.objects import builders
+from tests.support.servers.host_engine import (
     HostEngine,
     eventually,
     first_line,

@@ -2,7 +2,7 @@
 
 import psutil
 
-from tests.support.host_engine import HostEngine
+from tests.support.servers.host_engine import HostEngine
 
 
 async def test_log_files_are_closed_when_the_task_exits(engine: HostEngine) -> None:

@@ -16,8 +16,7 @@ from swarmd.ctl.views.rows import node_fields
 from swarmd.errors import CannotBootError
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
-from tests.support import legacy_plugin
-from tests.support.host_engine import (
+from tests.support.servers.host_engine import (
     HostEngine,
     eventually,
     host_engine,
@@ -27,6 +26,7 @@ from tests.support.host_engine import (
     task_pid,
     wait_exit_error,
 )
+from tests.support.versions import legacy_plugin
 from workers.agent.executors.errors import (
     AlreadyStartedError,
     ExecutorError,

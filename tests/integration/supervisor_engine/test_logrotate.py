@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from tests.support.host_engine import HostEngine, eventually
+from tests.support.servers.host_engine import HostEngine, eventually
 from workers.agent.executors.supervisor.plugin.log_file import LogFile
 from workers.agent.executors.supervisor.rotating_log import RotatingLog
 

@@ -13,8 +13,8 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from swarmd.state.task_dirs import TaskDirs
-from tests.support.health_checks import next_verdict
-from tests.support.host_engine import HostEngine, first_line, host_task, task_pid
+from tests.support.servers.health_checks import next_verdict
+from tests.support.servers.host_engine import HostEngine, first_line, host_task, task_pid
 from workers.agent.executors import Dependencies, MountedVolume
 from workers.agent.executors.supervisor import resolver, task_network
 

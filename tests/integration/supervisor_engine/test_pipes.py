@@ -4,7 +4,7 @@ import sys
 from pathlib import Path
 
 from swarmd import api
-from tests.support.host_engine import HostEngine
+from tests.support.servers.host_engine import HostEngine
 
 WRITER = """
 import fcntl, os

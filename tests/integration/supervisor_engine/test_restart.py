@@ -12,8 +12,14 @@ import pytest
 
 from swarmd import api
 from swarmd.api import labels, tasks, times
-from tests.support.health_checks import next_verdict, wait_unhealthy
-from tests.support.host_engine import HostEngine, eventually, first_line, host_task, wait_exit_error
+from tests.support.servers.health_checks import next_verdict, wait_unhealthy
+from tests.support.servers.host_engine import (
+    HostEngine,
+    eventually,
+    first_line,
+    host_task,
+    wait_exit_error,
+)
 from workers.agent.executors.errors import GoneError, RejectedError
 
 pytestmark = pytest.mark.timeout(90)

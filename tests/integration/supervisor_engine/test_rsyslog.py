@@ -10,9 +10,9 @@ import pytest
 
 from swarmd import api
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import wait
-from tests.support.host_engine import HostEngine, eventually
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import wait
+from tests.support.servers.host_engine import HostEngine, eventually
 
 RSYSLOGD = shutil.which("rsyslogd") or shutil.which("rsyslogd", path="/usr/sbin")
 pytestmark = [

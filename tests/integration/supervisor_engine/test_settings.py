@@ -16,8 +16,8 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
-from tests.support.health_checks import next_verdict
-from tests.support.host_engine import (
+from tests.support.servers.health_checks import next_verdict
+from tests.support.servers.host_engine import (
     HostEngine,
     eventually,
     first_line,

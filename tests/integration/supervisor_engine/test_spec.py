@@ -11,9 +11,9 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
-from tests.support import builders
-from tests.support.health_checks import next_verdict, wait_unhealthy
-from tests.support.host_engine import (
+from tests.support.objects import builders
+from tests.support.servers.health_checks import next_verdict, wait_unhealthy
+from tests.support.servers.host_engine import (
     HostEngine,
     eventually,
     host_task,

@@ -9,7 +9,7 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from tests.fakes.running_node import is_alive
-from tests.support.host_engine import HostEngine, eventually, first_line, wait_exit_error
+from tests.support.servers.host_engine import HostEngine, eventually, first_line, wait_exit_error
 from workers.agent.executors.supervisor.controller import SupervisorController
 
 pytestmark = pytest.mark.timeout(60)

@@ -7,7 +7,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.support.host_engine import (
+from tests.support.servers.host_engine import (
     eventually,
     host_engine,
     state_directory,

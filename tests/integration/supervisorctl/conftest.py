@@ -1,7 +1,7 @@
 import pytest
 
-from tests.support.cluster import RealNode
-from tests.support.supervisor_site import Site
+from tests.support.apps.supervisor_site import Site
+from tests.support.nodes.cluster import RealNode
 
 
 @pytest.fixture

@@ -14,10 +14,10 @@ import pytest
 
 from swarmd.api.labels import STACK
 from swarmd.supervisor_endpoint import limits
-from tests.support.cluster import wait
-from tests.support.ports import free_port
-from tests.support.supervisor_site import PASSWORD, SLEEP
-from tests.support.unix_users import User, open_to_users
+from tests.support.apps.supervisor_site import PASSWORD, SLEEP
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import wait
+from tests.support.nodes.unix_users import User, open_to_users
 
 pytestmark = pytest.mark.timeout(300)
 

@@ -10,17 +10,17 @@ import pytest
 from swarmd.cli.supervisord import supervisords
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
-from tests.support.cluster import RealNode, wait
+from tests.support.apps.supervisor_site import BIN, SLEEP, Site
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import RealNode, wait
 from tests.support.paths import ROOT
-from tests.support.ports import free_port
-from tests.support.releases import (
+from tests.support.versions.releases import (
     RELEASES,
     UpgradableNode,
     check_out,
     install_release,
     switch_release,
 )
-from tests.support.supervisor_site import BIN, SLEEP, Site
 
 pytestmark = pytest.mark.timeout(300)
 

@@ -7,8 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.support.cluster import wait
-from tests.support.supervisor_site import SLEEP, Site
+from tests.support.apps.supervisor_site import SLEEP, Site
+from tests.support.nodes.cluster import wait
 
 pytestmark = pytest.mark.timeout(300)
 PROGRAMS = {

@@ -8,9 +8,9 @@ from pwd import getpwuid
 import psutil
 import pytest
 
-from tests.support.cluster import wait
-from tests.support.quorum import suspend
-from tests.support.supervisor_site import PASSWORD, SLEEP
+from tests.support.apps.supervisor_site import PASSWORD, SLEEP
+from tests.support.consistency.quorum import suspend
+from tests.support.nodes.cluster import wait
 
 pytestmark = pytest.mark.timeout(300)
 NEEDS_FILE = "command=sh -c 'echo run >>DIR/runs; [ -e DIR/ok ] && exec sleep 1000'\nstartretries=1"

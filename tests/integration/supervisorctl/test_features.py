@@ -8,11 +8,11 @@ from pwd import getpwnam
 
 import pytest
 
-from tests.support.cluster import wait
-from tests.support.ports import free_port
-from tests.support.quorum import suspend
-from tests.support.supervisor_site import SLEEP
-from tests.support.unix_users import open_to_users
+from tests.support.apps.supervisor_site import SLEEP
+from tests.support.consistency.quorum import suspend
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import wait
+from tests.support.nodes.unix_users import open_to_users
 
 pytestmark = pytest.mark.timeout(300)
 SERVER = """\

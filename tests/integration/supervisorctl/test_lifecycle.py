@@ -9,9 +9,9 @@ import pytest
 
 from swarmd.state.stack_gates import Gate, Phase
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import wait
-from tests.support.quorum import suspend
-from tests.support.supervisor_site import SLEEP, SLOW
+from tests.support.apps.supervisor_site import SLEEP, SLOW
+from tests.support.consistency.quorum import suspend
+from tests.support.nodes.cluster import wait
 
 pytestmark = pytest.mark.timeout(300)
 

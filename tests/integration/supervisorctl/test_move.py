@@ -8,12 +8,12 @@ import pytest
 
 from swarmd.state.mirror import read_report
 from swarmd.state.state_dir import StateDir
-from tests.support.cluster import RealNode, wait
+from tests.support.apps.supervisor_site import MAIN, SLEEP, SLOW, Site
+from tests.support.consistency.quorum import manager_cluster, skip_reason
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import RealNode, wait
+from tests.support.nodes.shell import Shell
 from tests.support.paths import ROOT
-from tests.support.ports import free_port
-from tests.support.quorum import manager_cluster, skip_reason
-from tests.support.shell import Shell
-from tests.support.supervisor_site import MAIN, SLEEP, SLOW, Site
 
 pytestmark = pytest.mark.timeout(300)
 PAIR = f"{SLEEP}numprocs=2\nprocess_name=%(program_name)s%(process_num)d\n"

@@ -19,8 +19,8 @@ from docker.types import ServiceMode
 
 from swarmd import api
 from tests.interop.docker_api.clients import CLIENTS
-from tests.support.cluster import RealNode, wait
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(180)]
 SLEEP = ("host", "sleep", "1000")

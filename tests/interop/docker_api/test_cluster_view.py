@@ -14,9 +14,9 @@ from docker import APIClient
 from swarmd import api
 from swarmd.state.state_dir import StateDir
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
-from tests.support.cluster import wait
-from tests.support.docker_engine import IMAGE, remove_task_files
-from tests.support.networks import lan
+from tests.support.network.networks import lan
+from tests.support.nodes.cluster import wait
+from tests.support.servers.docker_engine import IMAGE, remove_task_files
 
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(180)]
 SERVE = ("sh", "-c", "echo hello >/tmp/index.html; exec httpd -f -h /tmp")

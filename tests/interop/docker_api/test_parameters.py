@@ -9,7 +9,7 @@ import docker
 import pytest
 from docker.errors import APIError
 
-from tests.support.cluster import RealNode, wait
+from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(120)]
 CONTAINER = {"Image": "host", "Command": ["sleep", "1000"]}

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from docker import APIClient
 
-from tests.support.cluster import RealNode, wait
-from tests.support.docker_engine import busybox_tar, docker_daemon, skip_reason
+from tests.support.nodes.cluster import RealNode, wait
 from tests.support.paths import ROOT
+from tests.support.servers.docker_engine import busybox_tar, docker_daemon, skip_reason
 
 pytestmark = [
     pytest.mark.interop,

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.interop.docker_api.replay import RECORDED_CALLS, Replay
-from tests.support.cluster import RealNode
-from tests.support.docker_engine import busybox_tar, docker_daemon, skip_reason
+from tests.support.nodes.cluster import RealNode
+from tests.support.servers.docker_engine import busybox_tar, docker_daemon, skip_reason
 
 pytestmark = [
     pytest.mark.interop,

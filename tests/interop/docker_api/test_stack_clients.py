@@ -16,10 +16,10 @@ from tests.interop.docker_api.clients import CLIENTS
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
 from tests.interop.importing import run_import
 from tests.interop.net_nodes import UpgradableNetNode, ctl, restart
-from tests.support.cluster import wait
-from tests.support.networks import lan
+from tests.support.network.networks import lan
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
-from tests.support.releases import check_out, install_release
+from tests.support.versions.releases import check_out, install_release
 
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(180)]
 

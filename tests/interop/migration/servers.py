@@ -10,9 +10,9 @@ from pathlib import Path
 from swarmd.cli.node_log import log_path
 from swarmd.state.state_dir import StateDir
 from tests.interop.docker_hosts import DockerHost, docker_host
-from tests.support.cluster import RealNode
-from tests.support.doc_page import DocPage
-from tests.support.networks import Lan
+from tests.support.manual.doc_page import DocPage
+from tests.support.network.networks import Lan
+from tests.support.nodes.cluster import RealNode
 
 _SETUP = """
 mount -t tmpfs -o mode=755 run /run

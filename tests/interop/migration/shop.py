@@ -16,9 +16,9 @@ from collections.abc import Iterator, Sequence
 import pytest
 
 from tests.interop.migration.servers import Guide, Server, server
-from tests.support.cluster import wait
-from tests.support.docker_engine import busybox_tar
-from tests.support.networks import Host, lan
+from tests.support.network.networks import Host, lan
+from tests.support.nodes.cluster import wait
+from tests.support.servers.docker_engine import busybox_tar
 
 IMAGE = "127.0.0.1:1/site"
 PATH = "/cgi-bin/count"

@@ -8,7 +8,7 @@ import pytest
 
 from tests.interop.migration.servers import Server
 from tests.interop.migration.shop import IMAGE, Site, docker_site
-from tests.support.cluster import wait
+from tests.support.nodes.cluster import wait
 
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(900)]
 

@@ -8,9 +8,9 @@ from contextlib import closing
 from docker import APIClient
 
 from tests.interop.stack_parity import stack
-from tests.support import dns_peers
-from tests.support.cluster import wait
-from tests.support.docker_engine import IMAGE
+from tests.support.network import dns_peers
+from tests.support.nodes.cluster import wait
+from tests.support.servers.docker_engine import IMAGE
 
 
 class Cluster:

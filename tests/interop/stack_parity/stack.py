@@ -1,6 +1,6 @@
 """The stack that is deployed to both clusters."""
 
-from tests.support.docker_engine import IMAGE
+from tests.support.servers.docker_engine import IMAGE
 
 HOST_DNS, OTHER_DNS, DEAD_DNS = "10.0.0.251", "10.0.0.252", "10.0.0.253"
 # The first lookup happens before anything can react to the container's start.

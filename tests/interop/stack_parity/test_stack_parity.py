@@ -15,11 +15,11 @@ from swarmd.state.state_dir import StateDir
 from tests.interop.docker_hosts import DockerBackedNode, docker_host
 from tests.interop.stack_parity import stack
 from tests.interop.stack_parity.cluster import Cluster
-from tests.support.cluster import wait
-from tests.support.dns_peers import EXTERNAL_NAME, upstream
-from tests.support.dns_server import with_resolv_conf
-from tests.support.docker_engine import IMAGE, remove_task_files
-from tests.support.networks import lan
+from tests.support.network.dns_peers import EXTERNAL_NAME, upstream
+from tests.support.network.dns_server import with_resolv_conf
+from tests.support.network.networks import lan
+from tests.support.nodes.cluster import wait
+from tests.support.servers.docker_engine import IMAGE, remove_task_files
 
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(600)]
 

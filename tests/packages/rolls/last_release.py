@@ -18,7 +18,7 @@ from tests.packages.rolls.steps import (
     request,
 )
 from tests.packages.supervisor_site import MOVE, SETTLED
-from tests.support.releases import RELEASES
+from tests.support.versions.releases import RELEASES
 
 pytestmark = [pytest.mark.usefixtures("stop_after_a_failure"), pytest.mark.timeout(1800)]
 *_, OLD_VERSION = RELEASES

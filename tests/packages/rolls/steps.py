@@ -8,7 +8,7 @@ from tests.packages.examples.steps import WEB_APP
 from tests.packages.manual import ADDRESSES, CURL, HAS_THREE_MANAGERS, POSTPONE_JOBS, blocks
 from tests.packages.procedures import UPGRADING
 from tests.packages.ssh_access import INSTALL_SSH, allow_login
-from tests.support.releases import build_release
+from tests.support.versions.releases import build_release
 
 OLD_PACKAGE, NEW_PACKAGE = "/srv/old/swarmd_*.deb", "/srv/dist/swarmd_*.deb"
 ROLL = "swarmctl node roll"

@@ -17,9 +17,8 @@ from typing import Final
 import pytest
 
 from swarmd.system.sandbox import namespaces
-from tests.support import cgroups
-from tests.support.host import environment, mounts, python_processes
-from tests.support.namespaces import CLONE_NEWNET
+from tests.support.host import cgroups, environment, mounts, python_processes
+from tests.support.host.namespaces import CLONE_NEWNET
 from tests.support.paths import ROOT
 
 _SUITES_WITH_DOWNLOADS: Final = (ROOT / "tests/packages", ROOT / "tests/vm")

@@ -12,12 +12,14 @@ import psutil
 import pytest
 
 from tests.fakes.running_node import is_alive
-from tests.support.process_marks import get_mark, set_mark
+from tests.support.host.process_marks import get_mark, set_mark
 
 EXIT_SECONDS = 10.0  # for processes that were already exiting
 _TEST_BITS: Final = 32
 # These serve all tests of a pytest process, and exit with it.
-_HELPERS: Final = re.compile(r"tests\.support\.fork_server|multiprocessing\.resource_tracker")
+_HELPERS: Final = re.compile(
+    r"tests\.support\.nodes\.fork_server|multiprocessing\.resource_tracker"
+)
 
 
 class Leftovers:

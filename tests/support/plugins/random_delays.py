@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.delays import SEED_VARIABLE, STATEMENT, choose_delay
+from tests.support.host.delays import SEED_VARIABLE, STATEMENT, choose_delay
 
 
 class RandomDelays:

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import pytest
 
-from tests.support import node_registry
+from tests.support.nodes import node_registry
 
 READY_SECONDS = 30.0
 _MAX_FAILED_SETUPS: Final = 2  # each can take minutes

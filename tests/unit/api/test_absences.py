@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.lifecycle import absences
-from tests.support import builders
+from tests.support.objects import builders
 
 State = api.TaskState
 

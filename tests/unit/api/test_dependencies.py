@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from swarmd import api
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.lifecycle.dependencies import Condition
-from tests.support import builders
-from tests.support.impaired_tasks import impaired_tasks
+from tests.support.objects import builders
+from tests.support.objects.impaired_tasks import impaired_tasks
 
 State = api.TaskState
 

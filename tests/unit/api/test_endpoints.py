@@ -4,7 +4,7 @@ import pytest
 
 from swarmd.api import networks
 from swarmd.api.networking import endpoints
-from tests.support import builders
+from tests.support.objects import builders
 
 
 @pytest.fixture

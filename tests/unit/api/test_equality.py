@@ -2,7 +2,7 @@
 
 from swarmd import api
 from swarmd.api import equality
-from tests.support import builders
+from tests.support.objects import builders
 
 
 def test_task_status_and_version_are_ignored():

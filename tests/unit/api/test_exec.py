@@ -9,7 +9,7 @@ from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.runtime import exec_requests
 from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
-from tests.support import builders
+from tests.support.objects import builders
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import pytest
 from swarmd import api
 from swarmd.api.runtime import host_tasks
 from swarmd.errors import InvalidArgumentError
-from tests.support import builders
+from tests.support.objects import builders
 
 INGRESS = [api.PortConfig(target_port=80)]
 

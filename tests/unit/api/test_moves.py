@@ -5,7 +5,7 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.lifecycle import moves
-from tests.support import builders
+from tests.support.objects import builders
 
 State = api.TaskState
 Progress = moves.State

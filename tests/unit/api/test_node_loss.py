@@ -7,7 +7,7 @@ from swarmd.api import times
 from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.api.settings import kinds
-from tests.support import builders
+from tests.support.objects import builders
 
 AT_MOST_ONE = {"swarmd.node-loss": "at-most-one"}
 

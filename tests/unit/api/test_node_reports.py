@@ -10,7 +10,7 @@ from swarmd.api.settings import kinds
 from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.errors import UnavailableError
 from tests.fakes.clock import START, FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 
 MANAGER, WORKER = api.NodeRole.MANAGER, api.NodeRole.WORKER
 

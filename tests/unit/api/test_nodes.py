@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import nodes
-from tests.support import builders
+from tests.support.objects import builders
 
 Availability = api.NodeSpec.Availability
 NodeState = api.NodeStatus.State

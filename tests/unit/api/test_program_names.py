@@ -5,7 +5,7 @@ import pytest
 from swarmd.api import labels
 from swarmd.api.program_names import Names
 from swarmd.errors import SwarmError
-from tests.support import builders
+from tests.support.objects import builders
 
 NAMES = Names(
     builders.service(name, labels={labels.STACK: name.rpartition("_")[0]})

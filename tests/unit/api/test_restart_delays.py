@@ -8,7 +8,7 @@ import pytest
 from swarmd import api
 from swarmd.api import conditions, tasks
 from swarmd.api.lifecycle import task_restarts
-from tests.support import builders
+from tests.support.objects import builders
 
 State = api.TaskState
 

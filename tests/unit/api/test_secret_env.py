@@ -7,7 +7,7 @@ from swarmd.api.releases import artifacts
 from swarmd.api.runtime import secret_env
 from swarmd.api.settings import options, service_warnings
 from swarmd.errors import InvalidArgumentError
-from tests.support import compose
+from tests.support.objects import compose
 from workers.agent.tasks.dependencies import DependencySet
 
 SECRETS = "secrets: {a: {external: true}, b: {external: true}}"

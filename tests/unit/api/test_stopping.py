@@ -9,7 +9,7 @@ from swarmd.api import labels
 from swarmd.api.jobs import schedules
 from swarmd.api.lifecycle import stopping
 from swarmd.api.settings import service_warnings
-from tests.support import builders
+from tests.support.objects import builders
 
 COUNTS = st.integers(0, 100_000)
 MODES = st.one_of(

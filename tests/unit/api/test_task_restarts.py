@@ -7,7 +7,7 @@ import pytest
 from swarmd import api
 from swarmd.api import conditions, defaults
 from swarmd.api.lifecycle import task_restarts
-from tests.support import builders
+from tests.support.objects import builders
 
 FAILED, COMPLETE = api.TaskState.FAILED, api.TaskState.COMPLETE
 

@@ -2,7 +2,7 @@
 
 from swarmd import api
 from swarmd.api import tasks, times
-from tests.support import builders
+from tests.support.objects import builders
 
 State = api.TaskState
 

@@ -7,8 +7,8 @@ from swarmd.common.clock import SystemClock
 from swarmd.security.backup_format import PartWriter, SecretKind
 from swarmd.security.root_ca import RootCA
 from swarmd.store import MemoryBackend, Store, backup
-from tests.support import builders
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
+from tests.support.objects import builders
 
 PASSPHRASE = "correct horse battery staple"
 MANAGER_ADDRESS = f"127.0.0.1:{free_port()}"  # A restore connects to it.

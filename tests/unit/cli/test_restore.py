@@ -19,7 +19,7 @@ from swarmd.security.identity import MANAGER
 from swarmd.state.state_dir import StateDir
 from swarmd.store import Snapshot, SqliteBackend
 from swarmd.store.consistency import decode_objects, find_inconsistencies
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.cli.backups import KEY, MANAGER_ADDRESS, PASSPHRASE, rooted_cluster, write_backup
 
 ENCODED_KEY = recovery_key.encode(KEY)

@@ -16,7 +16,7 @@ from swarmd.cli.node_state import NodeState
 from swarmd.ctl.json_messages import ServiceState
 from swarmd.ctl.output import render as output
 from swarmd.state.state_dir import StateDir
-from tests.support.disks import fill, tmpfs_mounts
+from tests.support.faults.disks import fill, tmpfs_mounts
 
 # The disk probe forks, and other tests leave threads in this process.
 pytestmark = pytest.mark.filterwarnings("ignore:This process .* use of fork:DeprecationWarning")

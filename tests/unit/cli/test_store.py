@@ -15,7 +15,7 @@ from swarmd.errors import ExitStatus
 from swarmd.security import data_key, recovery_key, unlock_key
 from swarmd.state.state_dir import StateDir
 from swarmd.store import Row, SqliteBackend
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.cli.backups import KEY, write_backup
 
 SECRET = builders.secret("Key", data=b"hidden")

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from tests.fakes.clock import FakeClock
-from tests.support.descriptors import no_descriptors
+from tests.support.faults.descriptors import no_descriptors
 from workers.common.memory_trim import MemoryTrimmer, should_trim
 
 MEBIBYTE = 1 << 20

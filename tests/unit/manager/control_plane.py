@@ -8,7 +8,7 @@ from swarmd.api import tasks, times
 from swarmd.api.lifecycle import shutdown
 from swarmd.api.settings import kinds
 from swarmd.store import by
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.dispatcher.agents import Agent, wait_running
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from tests.unit.manager.scheduler.cluster import node

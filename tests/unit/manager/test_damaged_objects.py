@@ -15,8 +15,8 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.node_loss_pb2 import Lease
 from swarmd.store import by, faults
 from swarmd.store.tables import ALL_KINDS
-from tests.support import builders
-from tests.support.corruption import corrupt
+from tests.support.faults.corruption import corrupt
+from tests.support.objects import builders
 from tests.unit.manager.control_plane import ControlPlane, job, next_release, service
 from tests.unit.manager.dispatcher.agents import wait_running
 from workers.manager.common import cluster_settings

@@ -6,7 +6,7 @@ from swarmd.api import times
 from swarmd.api.protos.node_loss_pb2 import Lease, RenewLeasesRequest
 from swarmd.errors import NotLeaderError, UnavailableError
 from swarmd.store.backend import AlwaysHeld
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.control_plane import ControlPlane, State, service
 
 LABELS = {"swarmd.node-loss": "at-most-one", "swarmd.node-loss.lease": "10s"}

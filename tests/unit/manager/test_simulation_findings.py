@@ -6,7 +6,7 @@ from swarmd import api
 from swarmd.api import labels
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from tests.unit.manager.control_plane import ControlPlane, next_release, service
 from workers.manager.orchestrators import dependency_labels, new_task
 from workers.manager.orchestrators.replica_restarts import replacements

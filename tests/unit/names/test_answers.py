@@ -9,7 +9,7 @@ import pytest
 from swarmd import api
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundNode, FoundTask
 from swarmd.state.dns_clients import DnsClient
-from tests.support.dns_server import NODE, network, service
+from tests.support.network.dns_server import NODE, network, service
 from workers.names.answers import answer_query
 from workers.names.messages import Code, Query, Type, read_name
 from workers.names.snapshots import Snapshot

@@ -22,7 +22,7 @@ from swarmd.state.dns_clients import DnsClient, DnsClients
 from swarmd.state.state_dir import StateDir
 from tests.fuzz import dns_messages
 from tests.fuzz.run import mutations
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
 from workers.names import forwarder, server
 from workers.names.resolver import Resolver
 

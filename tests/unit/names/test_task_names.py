@@ -6,7 +6,7 @@ from swarmd import api
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundTask
 from swarmd.state.dns_clients import DnsClient, DnsClients
 from swarmd.state.state_dir import StateDir
-from tests.support.dns_server import NODE, network, service
+from tests.support.network.dns_server import NODE, network, service
 from workers.names.answers import answer_query
 from workers.names.messages import Query, Type, read_name
 from workers.names.resolver import Resolver

@@ -17,7 +17,7 @@ from swarmd.node.lock import (
 )
 from tests.fakes.child import until
 from tests.fakes.clock import FakeClock
-from tests.support.disks import tmpfs_mounts
+from tests.support.faults.disks import tmpfs_mounts
 
 UNUSED_PID = 2**22 + 1  # beyond the largest process id
 

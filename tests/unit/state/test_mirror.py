@@ -9,8 +9,8 @@ import pytest
 from swarmd.state import mirror, mirror_writer
 from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import StateDir, replace_file
-from tests.support.cluster import wait
-from tests.support.disks import fill, tmpfs_mounts
+from tests.support.faults.disks import fill, tmpfs_mounts
+from tests.support.nodes.cluster import wait
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from swarmd.store import MemoryBackend, Snapshot, Store, backup
 from swarmd.store.backup import BackupContents
 from swarmd.store.consistency import decode_objects
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 
 NOW = 1_800_000_000.0
 

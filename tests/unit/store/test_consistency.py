@@ -12,7 +12,7 @@ from swarmd.security.root_ca import RootCA
 from swarmd.store import Row, Snapshot
 from swarmd.store.consistency import find_inconsistencies
 from swarmd.store.tables import ALL_KINDS
-from tests.support import builders
+from tests.support.objects import builders
 
 NAMES = {kind.message: kind.name for kind in ALL_KINDS}
 ROOT = RootCA.create(1_800_000_000.0)

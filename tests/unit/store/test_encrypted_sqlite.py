@@ -13,7 +13,7 @@ from swarmd.store import sqlite as sqlite_module
 from swarmd.store.backend import Row
 from swarmd.store.sqlite_file import row_checksum
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 
 KEY_PATH = Path("certificates/swarm-node.key")
 CIPHER = RecordCipher(b"1" * 32, KEY_PATH)

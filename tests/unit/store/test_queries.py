@@ -9,8 +9,8 @@ from swarmd.store import MemoryBackend, Store, WriteTx, by
 from swarmd.store.queries import Equals, Query
 from swarmd.store.tables import KIND_BY_NAME
 from tests.fakes.clock import FakeClock
-from tests.support import builders
-from tests.support.store_helpers import add, edit
+from tests.support.objects import builders
+from tests.support.objects.store_helpers import add, edit
 
 
 def make_spec(secret: str, config: str, network: str) -> api.TaskSpec:

@@ -8,7 +8,7 @@ from swarmd.store import Store
 from swarmd.store.memory import MemoryBackend
 from swarmd.store.quota import UNLIMITED, QuotaLevel, QuotaUsage, format_alarm
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 
 GIB = 1 << 30
 NEARLY_FULL = QuotaUsage(quota=100 * GIB).with_used(92 * GIB)

@@ -10,7 +10,7 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.store.redaction import redact
-from tests.support import builders
+from tests.support.objects import builders
 
 SECRET = b"s3cr3t"
 TEXT = SECRET.decode()

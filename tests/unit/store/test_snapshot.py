@@ -4,7 +4,7 @@ from swarmd import api
 from swarmd.store import MemoryBackend, Store
 from swarmd.store.snapshot import import_snapshot
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 
 
 async def make_snapshot() -> api.StoreSnapshot:

@@ -18,7 +18,7 @@ from swarmd.errors import CannotBootError, CorruptStateError, ResourceExhaustedE
 from swarmd.store import SqliteBackend, Store, WriteTx, by
 from swarmd.store.backend import Row
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 
 TASKS = 60
 

@@ -19,7 +19,7 @@ from swarmd.errors import (
 )
 from swarmd.store import Backend, MemoryBackend, Store, WriteTx, by
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.store.backends import FailingBackend, GatedBackend, LosableLease
 
 

@@ -11,7 +11,7 @@ from swarmd.api.protos.node_loss_pb2 import Lease
 from swarmd.errors import CorruptStateError
 from swarmd.store import Row, Snapshot
 from swarmd.store.takeover import VERSION_GAP, Host, Takeover, take_over
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.orchestrators.replica_restarts import restart_policy
 
 NOW = 1_800_000_000.0

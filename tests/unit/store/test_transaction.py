@@ -10,7 +10,7 @@ from swarmd.errors import (
     OutOfSequenceError,
 )
 from swarmd.store import Store, WriteTx, by
-from tests.support import builders
+from tests.support.objects import builders
 
 
 async def test_modifying_copy_does_not_affect_stored_object(store: Store) -> None:

@@ -16,7 +16,7 @@ from swarmd.store.rows import Contents
 from swarmd.store.tables import KIND_BY_NAME, KIND_BY_TABLE, Kind, Table
 from swarmd.store.takeover import take_over
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.cli.backups import rooted_cluster
 from tests.unit.store.conftest import Reopen
 

@@ -23,7 +23,7 @@ from swarmd.store import (
     watch,
 )
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.store.backends import FailingBackend, GatedBackend
 
 

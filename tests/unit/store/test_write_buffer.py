@@ -13,8 +13,8 @@ from swarmd.errors import ResourceExhaustedError
 from swarmd.security.encryption import RecordCipher
 from swarmd.store import SqliteBackend, Store
 from swarmd.store.write_buffer import WriteBuffer
-from tests.support import builders
-from tests.support.store_helpers import add, edit
+from tests.support.objects import builders
+from tests.support.objects.store_helpers import add, edit
 
 
 class Disk:

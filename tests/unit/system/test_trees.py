@@ -11,7 +11,7 @@ import pytest
 
 from swarmd.system import trees
 from swarmd.system.trees import remove_tree
-from tests.support.descriptors import limit_descriptors
+from tests.support.faults.descriptors import limit_descriptors
 
 USER = 65534
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="requires root")

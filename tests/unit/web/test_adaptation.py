@@ -1,7 +1,7 @@
 """Adaptation of service specs to clusters without overlay networking."""
 
 from swarmd import api
-from tests.support import builders
+from tests.support.objects import builders
 from workers.web.engine_api.adaptation import adapt
 
 HOST = api.PortConfig.PublishMode.HOST

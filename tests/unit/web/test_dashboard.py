@@ -12,7 +12,7 @@ from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.protos.stats_pb2 import TaskStats
 from swarmd.errors import UnavailableError
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from workers.web.dashboard.app import DashboardApp
 from workers.web.dashboard.details import placement_view
 from workers.web.dashboard.feed import Feed

@@ -15,8 +15,8 @@ from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from swarmd.system import trees
 from tests.fakes.clock import FakeClock
-from tests.support import builders
-from tests.support.artifact_server import artifact_server, pin
+from tests.support.objects import builders
+from tests.support.servers.artifact_server import artifact_server, pin
 from workers.agent.artifacts import installer
 from workers.agent.artifacts.cache import ArtifactCache, Request
 from workers.agent.artifacts.links import CurrentLinks

@@ -12,7 +12,7 @@ from swarmd.common.clock import SystemClock
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.artifacts.links import VACANCY_SECONDS, CurrentLinks
 
 State = api.TaskState

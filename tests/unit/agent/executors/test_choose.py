@@ -11,7 +11,7 @@ from swarmd.errors import CannotBootError, UnavailableError
 from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock
 from tests.fakes.executor import FakeExecutor
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.executors import Dependencies
 from workers.agent.executors import choose as choose_module
 from workers.agent.executors.choose import Engines, choose_engines

@@ -1,7 +1,7 @@
 """A builder for at-most-one tasks."""
 
 from swarmd import api
-from tests.support import builders
+from tests.support.objects import builders
 
 State = api.TaskState
 

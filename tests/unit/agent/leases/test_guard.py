@@ -14,7 +14,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.executors.supervisor.leftovers import TASK_VARIABLE
 from workers.agent.leases import guard, lease_file
 

@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.api.protos.node_loss_pb2 import RenewLeasesResponse
 from swarmd.common.clock import SystemClock
 from swarmd.state.state_dir import StateDir
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.leases import lease_file
 from workers.agent.leases.guard_client import GuardClient
 from workers.agent.leases.holder import LeaseHolder

@@ -10,7 +10,7 @@ from grpc import aio
 from swarmd.api.protos.node_loss_pb2 import RenewLeasesResponse
 from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.agent.leases.leased_tasks import State, leased_task
 from workers.agent.executors.errors import (
     ExecutorError,

@@ -3,7 +3,7 @@
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.protos.discovery_pb2 import FoundNode
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.networks.overlay import wireguard
 from workers.agent.networks.overlay.wireguard import Tunnel
 

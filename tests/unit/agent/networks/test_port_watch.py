@@ -11,7 +11,7 @@ from swarmd.api.replicas import _observations
 from swarmd.common.concurrency import Watched, background
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
-from tests.support.virtual_time import virtual_time
+from tests.support.host.virtual_time import virtual_time
 from workers.agent.networks.ingress.listeners import Listener
 from workers.agent.networks.ingress.loopback import port_name
 from workers.agent.networks.ingress.port_watch import PortWatch

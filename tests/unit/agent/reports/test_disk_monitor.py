@@ -12,7 +12,7 @@ from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.state.state_dir import StateDir
 from swarmd.system.files.disk_space import DiskSpace, Room
 from tests.fakes.clock import FakeClock
-from tests.support.disks import fill, tmpfs_mounts
+from tests.support.faults.disks import fill, tmpfs_mounts
 from workers.agent.common.problems import Problems
 from workers.agent.reports.disk_monitor import CHECK_SECONDS, DiskMonitor
 

@@ -1,7 +1,7 @@
 """Tests for converting assignment messages to changes."""
 
 from swarmd import api
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.session.assignments import changes, continues
 
 Type = api.AssignmentsMessage.Type

@@ -8,7 +8,7 @@ import swarmd
 from swarmd import api
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError
-from tests.support.descriptors import no_descriptors
+from tests.support.faults.descriptors import no_descriptors
 from workers.agent.session.description import Describer
 
 

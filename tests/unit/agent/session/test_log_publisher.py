@@ -16,7 +16,7 @@ from swarmd.api.protos.logbroker_pb2_grpc import (
 )
 from swarmd.errors import UnavailableError
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.session.log_publisher import LogPublisher
 
 

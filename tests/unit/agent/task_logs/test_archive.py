@@ -14,7 +14,7 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.api.runtime import task_logs
 from tests.fakes.clock import START, FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.executors.errors import GoneError
 from workers.agent.executors.supervisor import output
 from workers.agent.task_logs import archive_files, retention

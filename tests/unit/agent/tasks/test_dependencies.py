@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.executors.errors import RejectedError, TemporaryError
 from workers.agent.session.assignments import Changes, Difference, VolumeChanges
 from workers.agent.tasks.dependencies import DependencySet

@@ -13,8 +13,8 @@ from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from tests.fakes.dispatcher import Type, change
 from tests.fakes.executor import FakeExecutor, TaskBehaviour
-from tests.support import builders
-from tests.support.virtual_time import virtual_time
+from tests.support.host.virtual_time import virtual_time
+from tests.support.objects import builders
 from workers.agent.common.problems import Problems
 from workers.agent.executors.choose import Engines
 from workers.agent.executors.errors import RejectedError, TemporaryError

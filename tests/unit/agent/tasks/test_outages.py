@@ -9,8 +9,8 @@ from swarmd.api import tasks, times
 from swarmd.common.concurrency import background
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs, mark_shutdown
-from tests.support import builders
-from tests.support.virtual_time import virtual_time
+from tests.support.host.virtual_time import virtual_time
+from tests.support.objects import builders
 from workers.agent.tasks.boots import Boot
 from workers.agent.tasks.outages import Outages
 from workers.simulation.clock import SimulatedClock

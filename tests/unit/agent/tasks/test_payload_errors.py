@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.payloads import Payloads

@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.lifecycle.health_checks import PACKET_MARK
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.executors.supervisor.messages import HeldSocket
 from workers.agent.networks.isolation.private_tasks import OUTBOUND_MARK
 from workers.agent.tasks import shared_addresses

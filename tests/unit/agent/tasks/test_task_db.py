@@ -20,7 +20,7 @@ from swarmd.state import task_file
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_file import TaskFile
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.common.problems import Problems
 from workers.agent.tasks.task_db import TaskDb
 

@@ -9,7 +9,7 @@ import pytest
 from swarmd import api
 from tests.fakes.clock import FakeClock
 from tests.fakes.executor import FakeController, FakeExecutor, TaskBehaviour
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.common.problems import Problems
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import (

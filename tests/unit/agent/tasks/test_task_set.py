@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from tests.fakes.executor import TaskBehaviour
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.agent.tasks.node import Node, complete, count_states, incremental
 
 State = api.TaskState

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from swarmd import api
 from swarmd.api import conditions, tasks
 from swarmd.api.conditions import StopReason
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.tasks import task_steps
 from workers.agent.tasks.task_steps import STEPS, Call, Lifecycle, after_failure, is_terminal
 

@@ -10,7 +10,7 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.replicas import sources
 from swarmd.api.replicas.summary import Summary
 from swarmd.api.supervisor_programs import LABEL, Identity
-from tests.support import builders
+from tests.support.objects import builders
 
 NOW = 1_700_000_000
 S, Update = api.TaskState, api.UpdateStatus

@@ -17,7 +17,7 @@ from swarmd.ctl.json_messages import Program
 from swarmd.ctl.views import explanations, states
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import store_helpers
+from tests.support.objects import store_helpers
 from tests.unit.api.replicas.cases import CASES, NOW
 from tests.unit.manager.reports.alerts.cluster import Cluster
 from workers.manager.deployments import statuses

@@ -8,7 +8,7 @@ from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from tests.unit.manager.common.history.releases import spec, version_of
 from tests.unit.manager.deployments.stacks import AFTER_MIGRATION, migration
 from workers.manager.common.history import records

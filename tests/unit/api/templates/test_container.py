@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.templates import TemplateError, context, expand_container
-from tests.support import builders
+from tests.support.objects import builders
 
 SERVICE = builders.service("web")
 VALUES = context(

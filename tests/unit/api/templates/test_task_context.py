@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.templates import context, expand
-from tests.support import builders
+from tests.support.objects import builders
 
 SERVICE = builders.service("web", labels={"zone": "a", "com.example.tier": "front"})
 TASK = builders.task(SERVICE, slot=3, node_id="n1", id="t1")

@@ -5,7 +5,7 @@ import pytest
 from swarmd import api
 from swarmd.cli.migration.adaptation import adapt
 from swarmd.errors import CorruptStateError
-from tests.support import builders
+from tests.support.objects import builders
 
 MANAGER = api.NodeRole.MANAGER
 RUNNING, SHUTDOWN = api.TaskState.RUNNING, api.TaskState.SHUTDOWN

@@ -5,7 +5,7 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from swarmd.cli.migration import duplicates
-from tests.support import builders
+from tests.support.objects import builders
 
 RUNNING, FAILED = api.TaskState.RUNNING, api.TaskState.FAILED
 ADDRESS = "10.0.1.5/24"

@@ -10,7 +10,7 @@ from swarmd.cli.migration import placement
 from swarmd.cli.migration.adaptation import adapt
 from swarmd.cli.migration.source_cluster import has_docker_workers
 from swarmd.common.clock import SystemClock
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.features.maintenance.paired_cluster import VOLUME, container
 from workers import import_plan
 

@@ -12,7 +12,7 @@ from swarmd import api
 from swarmd.cli.migration.encrypted_records import RecordDecryptor
 from swarmd.cli.migration.raft_directory import read_raft_directory
 from swarmd.errors import CorruptStateError, FailedPreconditionError
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.cli.migration.raft_files import (
     KEY,
     LogWriter,

@@ -16,7 +16,7 @@ from swarmd.ctl.compose.project import load
 from swarmd.ctl.compose.schema import FILE
 from swarmd.ctl.compose.stack import build_stack
 from swarmd.ctl.compose.yaml_writer import write
-from tests.support.compose import make_context, project, schema_errors
+from tests.support.objects.compose import make_context, project, schema_errors
 
 CONTEXT = make_context({"f": b"A=1\nB\n"}, HOME="/home/me", A="1", B="yes", C="$x")
 TEXTS = st.one_of(

@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import defaults
-from tests.support.compose import stack, stack_error
+from tests.support.objects.compose import stack, stack_error
 
 
 def compose_file(**depends_on: str) -> str:

@@ -4,7 +4,7 @@ import pytest
 
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.stack import build_stack
-from tests.support.compose import make_context, project, service_error, stack_error
+from tests.support.objects.compose import make_context, project, service_error, stack_error
 
 
 @pytest.mark.parametrize(

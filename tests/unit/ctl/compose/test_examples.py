@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 
 from swarmd import api
-from tests.support.compose import stack
+from tests.support.objects.compose import stack
 from tests.support.paths import ROOT
 
 Condition = api.RestartPolicy.RestartCondition

@@ -4,7 +4,7 @@ import pytest
 
 from swarmd.ctl.commands.stack.files import check_host_services
 from swarmd.ctl.compose.errors import ComposeError
-from tests.support.compose import make_context, project, stack
+from tests.support.objects.compose import make_context, project, stack
 
 
 def check(service: str) -> None:

@@ -11,7 +11,7 @@ import pytest
 
 from docs import stack_schema
 from swarmd.api.settings.options import OPTIONS
-from tests.support.compose import SCHEMA, schema_errors, service_error
+from tests.support.objects.compose import SCHEMA, schema_errors, service_error
 from tests.support.paths import ROOT
 
 

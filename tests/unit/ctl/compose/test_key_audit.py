@@ -16,7 +16,7 @@ from swarmd.ctl.compose.project import load
 from swarmd.ctl.compose.schema import FILE
 from swarmd.ctl.compose.stack import Stack, build_stack
 from swarmd.ctl.compose.yaml_writer import write
-from tests.support.compose import make_context, project, service, service_error, stack
+from tests.support.objects.compose import make_context, project, service, service_error, stack
 
 EVERY_KEY = json.loads(
     json.dumps(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.compose import project
+from tests.support.objects.compose import project
 
 SIZE = {"options": {"max-size": "1m"}}
 

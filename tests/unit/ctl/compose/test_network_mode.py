@@ -6,7 +6,7 @@ import pytest
 
 from swarmd.api.networks import NODES
 from swarmd.ctl.compose.stack import build_stack
-from tests.support.compose import make_context, project
+from tests.support.objects.compose import make_context, project
 
 
 def build(settings, **deployed):

@@ -6,8 +6,8 @@ from swarmd import api
 from swarmd.ctl.compose.network_support import excluded_node_warnings, with_cluster_networks
 from swarmd.ctl.compose.stack import Stack, build_stack
 from swarmd.ctl.stacks.deploy import network_warnings
-from tests.support import builders
-from tests.support.compose import make_context, project
+from tests.support.objects import builders
+from tests.support.objects.compose import make_context, project
 
 Mode = api.PortConfig.PublishMode
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.compose import stack, stack_error
+from tests.support.objects.compose import stack, stack_error
 
 FILE = """
 services: {web: {image: host, x-swarmd: {secret_env: {A: a, B: a}, secret_env_file: a}}}

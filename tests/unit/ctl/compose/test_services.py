@@ -6,7 +6,7 @@ import pytest
 from google.protobuf.json_format import MessageToDict
 
 from swarmd import api
-from tests.support.compose import service, stack, stack_error
+from tests.support.objects.compose import service, stack, stack_error
 
 HOST = api.PortConfig.PublishMode.HOST
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.compose import project, stack, stack_error
+from tests.support.objects.compose import project, stack, stack_error
 
 SERVICE = "services: {web: {image: host}}\n"
 LABELS = {"com.docker.stack.namespace": "st"}

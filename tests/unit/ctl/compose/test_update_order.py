@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from tests.support.compose import stack
+from tests.support.objects.compose import stack
 
 SITE = "x-swarmd: {domains: [a.test]%s}"
 PROCESS = "image: host, command: serve"

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from google.protobuf.json_format import MessageToDict
 
-from tests.support.compose import service, service_error
+from tests.support.objects.compose import service, service_error
 
 VOLUMES = """
 volumes:

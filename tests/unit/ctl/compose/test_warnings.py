@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.compose import stack, stack_error
+from tests.support.objects.compose import stack, stack_error
 
 
 def test_unsupported_features_are_reported():

@@ -2,7 +2,7 @@ from textwrap import dedent
 
 import pytest
 
-from tests.support.conversion import LIB, Workspace
+from tests.support.objects.conversion import LIB, Workspace
 
 
 @pytest.fixture

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.conversion import START, WEB
+from tests.support.objects.conversion import START, WEB
 
 ROTATION = {"max-size": "50m", "max-file": "11"}
 

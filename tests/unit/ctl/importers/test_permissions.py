@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from swarmd.ctl.commands.stack import converters  # noqa: F401  nobody may be unable to import it
-from tests.support.conversion import Workspace
+from tests.support.objects.conversion import Workspace
 
 UNIT = "[Service]\nExecStart=/bin/true\n"
 DENIED = "cannot be read: Permission denied; run the command as its owner or with sudo"

@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.settings import options
-from tests.support.conversion import LIB, START
+from tests.support.objects.conversion import LIB, START
 from workers.manager.control import socket_checks
 
 SERVICE = "[Unit]\nRequires=web.socket\nAfter=web.socket\n[Service]\nUser=web\n" + START

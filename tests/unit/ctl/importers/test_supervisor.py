@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.api import defaults
 from swarmd.api.lifecycle import stopping
 from swarmd.api.settings import options
-from tests.support.conversion import WEB
+from tests.support.objects.conversion import WEB
 
 EXPECTED_FILE = """\
 # Converted from main.conf

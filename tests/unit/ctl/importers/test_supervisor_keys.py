@@ -6,7 +6,7 @@ from swarmd import api
 from swarmd.api.lifecycle import health_checks
 from swarmd.api.settings import options
 from swarmd.ctl.importers import supervisor_keys
-from tests.support.conversion import WEB
+from tests.support.objects.conversion import WEB
 from tests.support.paths import ROOT
 from workers.manager.control.access import fields, rules
 

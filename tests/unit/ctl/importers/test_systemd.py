@@ -13,7 +13,7 @@ from swarmd.api.settings import options
 from swarmd.ctl.importers import systemd_calendar, systemd_syntax
 from tests.fuzz import unit_files
 from tests.fuzz.run import mutations
-from tests.support.conversion import ETC, LIB, START
+from tests.support.objects.conversion import ETC, LIB, START
 
 SERVICE = "[Service]\n" + START
 PRINT = "ExecStart=/usr/bin/printf <%%s> "

@@ -4,7 +4,7 @@ import click
 import pytest
 
 from swarmd.ctl.output.filtering import COMMON_FILTERS, apply_filters
-from tests.support import builders
+from tests.support.objects import builders
 
 WEB = builders.service("web", labels={"tier": "front", "zone": "a"})
 WORKER = builders.service("worker", labels={"tier": "back"})

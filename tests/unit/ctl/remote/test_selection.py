@@ -13,7 +13,7 @@ from swarmd.ctl.remote.hosts import Host, parse_hosts
 from swarmd.ctl.remote.ssh import runtime_directory
 from swarmd.ctl.settings import read_settings
 from swarmd.errors import InvalidArgumentError
-from tests.support.cluster import invoke_cli
+from tests.support.nodes.cluster import invoke_cli
 
 
 @pytest.fixture(autouse=True)

@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.ctl.rollout import moves
-from tests.support import builders
+from tests.support.objects import builders
 
 State = api.TaskState
 

@@ -7,7 +7,7 @@ import pytest
 from swarmd import api
 from swarmd.api.lifecycle import stopping
 from swarmd.ctl.swarmkit import older_services as commands
-from tests.support import builders
+from tests.support.objects import builders
 
 
 class Manager:

@@ -5,7 +5,7 @@ from swarmd.api.protos.explain_pb2 import ExplainNodeResponse, ExplainServiceRes
 from swarmd.api.protos.journal_pb2 import JournalEntry
 from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.ctl.views import explanations
-from tests.support import builders
+from tests.support.objects import builders
 
 State = api.TaskState
 

@@ -5,7 +5,7 @@ import pytest
 from swarmd import api
 from swarmd.api import conditions
 from swarmd.ctl.views import task_table
-from tests.support import builders
+from tests.support.objects import builders
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from swarmd.features.artifacts import download as downloads
 from swarmd.features.artifacts import limits
 from swarmd.features.artifacts.download import credential_headers, download
 from swarmd.features.artifacts.limits import ArtifactError
-from tests.support.artifact_server import artifact_server
+from tests.support.servers.artifact_server import artifact_server
 
 SCRIPT = b"#!/bin/sh\n" + b"echo\n" * 200_000
 GZIPPED = gzip.compress(SCRIPT)

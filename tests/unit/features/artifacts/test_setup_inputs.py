@@ -6,7 +6,7 @@ from swarmd import api
 from swarmd.api.releases import artifacts
 from swarmd.api.settings import kinds, option_support, options, service_warnings
 from swarmd.errors import InvalidArgumentError
-from tests.support.compose import service
+from tests.support.objects.compose import service
 
 
 def spec_of(*env: str, secret_id: str = "first", **values: str) -> api.ServiceSpec:

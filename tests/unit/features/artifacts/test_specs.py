@@ -8,7 +8,7 @@ from swarmd.api.releases import artifact_sources, artifacts
 from swarmd.api.runtime import host_tasks
 from swarmd.api.settings import kinds, option_support, options
 from swarmd.errors import InvalidArgumentError
-from tests.support.compose import service, service_error
+from tests.support.objects.compose import service, service_error
 
 PIN = f"@sha256:{'a' * 64}"
 

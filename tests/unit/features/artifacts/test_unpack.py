@@ -22,7 +22,7 @@ from hypothesis import strategies as st
 from swarmd.features.artifacts import limits
 from swarmd.features.artifacts.limits import ArtifactError
 from swarmd.features.artifacts.unpack import unpack, zstd
-from tests.support.artifact_server import entry, tar_of
+from tests.support.servers.artifact_server import entry, tar_of
 
 SYMLINK, HARD_LINK = tarfile.SYMTYPE, tarfile.LNKTYPE
 FILES = {"bin/run": b"#!/bin/sh\n", "data": bytes(range(256)) * 20}

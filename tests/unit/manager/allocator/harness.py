@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.api.settings import kinds
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from workers.manager.allocator.allocator import Allocator
 from workers.manager.common.ipam.address_pool import AddressPool
 from workers.manager.scheduler.scheduler import Scheduler

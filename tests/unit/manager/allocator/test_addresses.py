@@ -6,7 +6,7 @@ from swarmd import api
 from swarmd.api.networking import network_addresses
 from swarmd.store import Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from tests.unit.manager.allocator.harness import docker_node, network, running, service_on, settle
 from workers.manager.membership.startup.bootstrap import ingress_network
 

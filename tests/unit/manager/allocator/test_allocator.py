@@ -10,7 +10,7 @@ from swarmd.api import networks
 from swarmd.store import MemoryBackend, Store, by
 from tests.fakes.clock import FakeClock
 from tests.fakes.full_disk import FullDisk
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from workers.manager.allocator.allocator import Allocator
 from workers.manager.membership.startup.bootstrap import ingress_network
 

@@ -3,7 +3,7 @@
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.settings import kinds
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from tests.unit.manager.allocator.harness import (
     MANAGER,
     docker_node,

@@ -7,7 +7,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.lifecycle import stopping
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from tests.unit.manager.allocator.harness import network, running, service_on, settle, swarmd_node
 from workers.agent.networks.overlay import host_description
 from workers.agent.networks.overlay.observed import Device, HostState

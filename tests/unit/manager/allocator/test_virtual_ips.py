@@ -2,7 +2,7 @@
 
 from swarmd import api
 from swarmd.api.settings import kinds
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.allocator.harness import (
     MANAGER,
     network,

@@ -11,8 +11,8 @@ from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.store import MemoryBackend, Store
 from swarmd.store.redaction import redact
 from tests.fakes.clock import FakeClock
-from tests.support import builders
-from tests.support.store_helpers import add, edit
+from tests.support.objects import builders
+from tests.support.objects.store_helpers import add, edit
 from workers.manager.common.cluster_settings import SettingsApi, read
 
 

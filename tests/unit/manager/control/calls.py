@@ -9,7 +9,7 @@ import pytest
 from swarmd import api
 from swarmd.errors import Status, SwarmError
 from swarmd.store import Store
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.control.server import ControlServicer
 
 INVALID = Status.INVALID_ARGUMENT

@@ -8,7 +8,7 @@ import pytest
 from swarmd import api
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.control.calls import SingleManager
 from workers.manager.control.server import ControlServicer
 

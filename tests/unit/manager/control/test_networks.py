@@ -7,7 +7,7 @@ import pytest
 from swarmd import api
 from swarmd.errors import Status
 from swarmd.store import Store
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.control.calls import (
     INVALID,
     INVALID_ARGUMENT,

@@ -14,7 +14,7 @@ from swarmd.errors import Status
 from swarmd.rpc.forward import FORCE
 from swarmd.store import Store, WriteTx
 from tests.fakes.clock import START, FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.control.calls import INVALID_ARGUMENT, SingleManager, call_error, put
 from workers.manager.control.server import ControlServicer
 

@@ -9,7 +9,7 @@ from swarmd.api import conditions
 from swarmd.errors import Status
 from swarmd.store import Store
 from tests.fakes.clock import START
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.control.calls import (
     INVALID,
     INVALID_ARGUMENT,

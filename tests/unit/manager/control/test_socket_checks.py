@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd.errors import InvalidArgumentError
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.control import service_writes, socket_checks
 
 SOCKET = {"swarmd.socket": "127.0.0.1:80"}

@@ -10,7 +10,7 @@ from swarmd.api import times
 from swarmd.security.identity import WORKER, Caller
 from swarmd.store import Select, Store, WriteTx
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.dispatcher.server import Dispatcher
 from workers.manager.dispatcher.serving_clock import no_pending_calls
 

@@ -6,7 +6,7 @@ import pytest
 
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.dispatcher.agents import Cluster
 
 

@@ -3,7 +3,7 @@
 import asyncio
 
 from swarmd import api
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.dispatcher.agents import (
     ASSIGNED,
     COMPLETE,

@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from swarmd import api
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.dispatcher.assignments import AssignmentSet, affects_agent
 
 ASSIGNED, RUNNING, COMPLETE = (

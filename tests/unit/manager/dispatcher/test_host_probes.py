@@ -11,7 +11,7 @@ from swarmd.api.settings import kinds
 from swarmd.security.identity import WORKER, Caller
 from swarmd.store import Store
 from swarmd.system.network.ping import Pinger
-from tests.support.cluster import wait
+from tests.support.nodes.cluster import wait
 from tests.unit.manager.dispatcher.agents import DOWN, Cluster, run_pending
 from workers.manager.dispatcher.host_probes import ROUND_SECONDS, probe_address
 

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from swarmd import api
 from swarmd.security.identity import WORKER, Caller
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.dispatcher.assignments import AssignmentSet
 from workers.manager.dispatcher.messages import prepare_task, session_message
 from workers.manager.relays.log_broker.subscriptions import Subscription

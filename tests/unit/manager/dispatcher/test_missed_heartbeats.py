@@ -7,7 +7,7 @@ from swarmd.api import times
 from swarmd.store import Store
 from tests.fakes.clock import FakeClock
 from tests.fakes.full_disk import FullDisk
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.dispatcher.agents import (
     DOWN,
     READY,

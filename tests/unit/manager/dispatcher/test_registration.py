@@ -6,7 +6,7 @@ import pytest
 
 from swarmd import api
 from swarmd.errors import UnavailableError
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.dispatcher.agents import (
     DOWN,
     READY,

@@ -8,8 +8,8 @@ from google.protobuf import json_format
 from swarmd import api
 from swarmd.api import networks, nodes
 from swarmd.api.networking import listening
-from tests.support import builders
-from tests.support.corruption import corrupt
+from tests.support.faults.corruption import corrupt
+from tests.support.objects import builders
 from tests.unit.manager.dispatcher.agents import RUNNING, Cluster, assigned
 from workers.manager.dispatcher.report_content import clean_description, clean_status
 

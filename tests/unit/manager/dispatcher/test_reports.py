@@ -12,7 +12,7 @@ from swarmd.store import Store
 from swarmd.store.transaction import MAX_BYTES
 from tests.fakes.clock import FakeClock
 from tests.fakes.full_disk import FullDisk
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.dispatcher.agents import (
     ASSIGNED,
     READY,

@@ -1,7 +1,7 @@
 """Tests for volume assignments and unpublish reports."""
 
 from swarmd import api
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.dispatcher.agents import Agent, Cluster, run_pending, with_timeout
 
 State = api.VolumePublishStatus.State

@@ -12,7 +12,7 @@ from swarmd.errors import Status, SwarmError
 from swarmd.security.identity import WORKER, Caller
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from workers.manager.features.attachments import Attachments
 
 

@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from workers.manager.features.old_versions import MIN_AGE_SECONDS, VersionCollector, find_unused
 
 State = api.TaskState

@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.errors import ResourceExhaustedError
 from swarmd.store import MemoryBackend, Select, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.membership.key_manager import (
     ROTATION_SECONDS,
     SUBSYSTEMS,

@@ -11,7 +11,7 @@ from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.store import MemoryBackend, Store, WriteTx, by
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from workers.manager.orchestrators.orchestrator import Orchestrator
 
 State = api.TaskState

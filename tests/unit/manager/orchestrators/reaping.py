@@ -8,8 +8,8 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders
-from tests.support.store_helpers import add
+from tests.support.objects import builders
+from tests.support.objects.store_helpers import add
 from workers.manager.orchestrators.reaper import Reaper
 
 State = api.TaskState

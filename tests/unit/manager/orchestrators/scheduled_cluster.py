@@ -8,7 +8,7 @@ from swarmd import api
 from swarmd.api import nodes, tasks, times
 from swarmd.api.protos.maintenance_pb2 import ReplaceTasksRequest
 from swarmd.api.settings import kinds
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from tests.unit.manager.scheduler.cluster import node
 from workers.manager.features.maintenance.server import MaintenanceApi

@@ -7,7 +7,7 @@ import pytest
 from swarmd.api import times
 from swarmd.api.protos.governor_pb2 import Breaker, ListBreakersRequest, ResumeServiceRequest
 from swarmd.errors import InvalidArgumentError, NotFoundError
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import config, policy, service, version
 from workers.manager.orchestrators.replica_restarts.breaker_rules import min_failing_slots

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 
 MINUTE = 60

@@ -10,7 +10,7 @@ from swarmd.api import tasks
 from swarmd.api.conditions import NodeCondition
 from swarmd.api.lifecycle import memory_restarts
 from swarmd.api.task_labels import TaskLabel
-from tests.support import builders
+from tests.support.objects import builders
 from tests.support.paths import ROOT
 from workers.manager.common.placement.causes import Cause
 from workers.manager.orchestrators import new_task

@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.settings import options
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 
 

@@ -1,7 +1,7 @@
 """Without an update config, an update monitors its first batch before continuing."""
 
 from swarmd import api
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from tests.unit.manager.orchestrators.updates import begin, image, images
 

@@ -5,7 +5,7 @@ from random import Random
 
 from swarmd import api
 from swarmd.api import times
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from workers.manager.orchestrators import new_task
 from workers.manager.orchestrators.global_services import add_unless_replaced, plan_node

@@ -6,7 +6,7 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.api.runtime import confinement
 from swarmd.store import Created, Select
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import (
     Update,

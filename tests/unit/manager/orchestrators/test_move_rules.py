@@ -7,7 +7,7 @@ import pytest
 from swarmd import api
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.store import Committed, Select
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import (
     Update,

@@ -3,7 +3,7 @@
 from swarmd import api
 from swarmd.store import Created, MemoryBackend, Select, Store, Updated
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.orchestrators import new_task
 
 State = api.TaskState

@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.errors import UnavailableError
 from swarmd.store import Select, Updated
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 
 Action = api.UpdateConfig.FailureAction

@@ -8,7 +8,7 @@ from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.lifecycle import task_restarts
 from swarmd.api.task_labels import TaskLabel
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.orchestrators import job_plan
 from workers.manager.orchestrators.replica_restarts import restart_policy
 

@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from tests.support import builders
-from tests.support.store_helpers import add, edit
+from tests.support.objects import builders
+from tests.support.objects.store_helpers import add, edit
 from tests.unit.manager.orchestrators.reaping import (
     State,
     finished_tasks,

@@ -7,7 +7,7 @@ import pytest
 from swarmd import api
 from swarmd.api import services, times
 from swarmd.store import Select
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from workers.manager.orchestrators import batch_loop
 

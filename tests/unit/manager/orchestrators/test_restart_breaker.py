@@ -10,7 +10,7 @@ from swarmd import api
 from swarmd.api import tasks, times
 from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.governor_pb2 import Breaker
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.orchestrators.replica_restarts import breaker_rules
 from workers.manager.orchestrators.replica_restarts.breaker_rules import (
     FAILURE_THRESHOLD,

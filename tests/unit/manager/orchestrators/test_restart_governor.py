@@ -8,7 +8,7 @@ from swarmd import api
 from swarmd.api import services, times
 from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.governor_pb2 import ListBreakersRequest, ResumeServiceRequest
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State, keep_running
 from workers.manager.orchestrators.manual_starts import RESUMED
 from workers.manager.orchestrators.replica_restarts import governor, replacements

@@ -10,7 +10,7 @@ from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.api.lifecycle import task_restarts
 from swarmd.api.task_labels import TaskLabel
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.orchestrators.replica_restarts import restart_policy
 from workers.manager.orchestrators.replica_restarts.restart_policy import Restart
 

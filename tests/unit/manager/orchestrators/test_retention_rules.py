@@ -11,8 +11,8 @@ from swarmd.api.protos.revisions_pb2 import Revision, StackHistory
 from swarmd.errors import UnavailableError
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders
-from tests.support.store_helpers import add, edit
+from tests.support.objects import builders
+from tests.support.objects.store_helpers import add, edit
 from tests.unit.manager.orchestrators.reaping import (
     finished_tasks,
     job,

@@ -4,7 +4,7 @@ import pytest
 
 from swarmd.api import tasks
 from swarmd.errors import UnavailableError
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import config, policy, service, version
 

@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.common import slots
 
 State = api.TaskState

@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from swarmd import api
 from swarmd.api import conditions, times
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.orchestrators import new_task
 from workers.manager.orchestrators.update_plan import TRANSITIONS, Rollout
 

@@ -1,7 +1,7 @@
 """Rolling updates and rollbacks."""
 
 from swarmd import api
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from tests.unit.manager.orchestrators.updates import (
     Action,

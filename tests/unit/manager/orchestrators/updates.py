@@ -2,7 +2,7 @@
 
 from swarmd import api
 from swarmd.api import times
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import State
 
 Action = api.UpdateConfig.FailureAction

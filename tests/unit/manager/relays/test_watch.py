@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.errors import Status
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.control.calls import INVALID, call_error, put
 from tests.unit.manager.relays.watching import ALL, CREATE, REMOVE, UPDATE, Stream, entry
 

@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.store import MemoryBackend, Store
 from swarmd.store.transaction import WriteTx
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.relays.watching import ALL, Stream, entry
 
 NAMES = ["a", "b", "c"]

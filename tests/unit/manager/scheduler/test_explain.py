@@ -15,7 +15,7 @@ from swarmd.api.protos.explain_pb2 import (
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from tests.unit.manager.scheduler.cluster import node, reserving, tasks
 from workers.manager.scheduler import verdicts
 from workers.manager.scheduler.explain_api import ExplainApi

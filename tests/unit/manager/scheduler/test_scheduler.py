@@ -11,7 +11,7 @@ from swarmd.api.labels import STACK, STARTED_BY
 from swarmd.api.scheduling.resources import discrete, named
 from swarmd.store import MemoryBackend, Select, Store, Updated, WriteTx
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.scheduler.cluster import node, reserving
 from workers.manager.scheduler.scheduler import Scheduler
 

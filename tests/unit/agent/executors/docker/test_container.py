@@ -6,7 +6,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.scheduling import resources
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.executors.docker import container
 from workers.agent.executors.errors import RejectedError
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from swarmd import api
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.executors.docker import ports
 from workers.agent.executors.errors import RejectedError
 

@@ -19,7 +19,7 @@ from swarmd.errors import InvalidArgumentError
 from swarmd.state.state_dir import StateDir
 from swarmd.state.unit_view import UnitView
 from swarmd.system.files import external_rotation, trusted_paths
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import PathCalls, TaskCalls
 from workers.agent.executors.supervisor import log_targets

@@ -10,7 +10,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.settings import options
-from tests.support.host_engine import host_task
+from tests.support.servers.host_engine import host_task
 from workers.agent.executors.supervisor import lookup
 from workers.agent.executors.supervisor.messages import HostInfo
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.support.legacy_plugin import KNOWN
+from tests.support.versions.legacy_plugin import KNOWN
 from tests.unit.agent.executors.supervisor.settings import SETTINGS
 from workers.agent.executors.supervisor.messages import (
     FIRST_PLUGIN,

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from swarmd import api
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor import program

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.executors.supervisor import program, system_locale
 from workers.agent.executors.supervisor.account import Account
 from workers.agent.executors.supervisor.lookup import TaskContext

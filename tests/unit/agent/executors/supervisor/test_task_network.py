@@ -8,7 +8,7 @@ import pytest
 
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.supervisor import resolver
 from workers.agent.executors.supervisor.port_allocator import PortAllocator

@@ -12,7 +12,7 @@ from swarmd import api
 from swarmd.common.clock import SystemClock
 from swarmd.features.csi.driver import Drivers
 from tests.fakes.csi_driver import CsiDriver
-from tests.support import builders
+from tests.support.objects import builders
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.session.assignments import VolumeChanges
 from workers.agent.tasks.csi.volume_set import VolumeSet

@@ -7,7 +7,7 @@ from swarmd.api import services
 from swarmd.api.lifecycle import stopping
 from swarmd.api.releases import canaries
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.common.history.paused_updates import every_kind, fail_version_2
 from tests.unit.manager.common.history.releases import spec, version_of
 from tests.unit.manager.control_plane import State

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from swarmd.api.lifecycle import stopping
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.common.history.paused_updates import (
     EDITS,
     edit,

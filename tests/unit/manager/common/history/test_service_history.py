@@ -9,7 +9,7 @@ from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.api.releases import revisions
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.store.redaction import redact
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.common.history.releases import client, spec, version_of
 from tests.unit.manager.control_plane import State
 from workers.manager.features.old_versions import MIN_AGE_SECONDS, find_unused

@@ -6,7 +6,7 @@ from swarmd import api
 from swarmd.api.protos.artifacts_pb2 import DiscardUploadRequest, ListRetainedRequest
 from swarmd.api.releases import artifacts
 from swarmd.errors import FailedPreconditionError
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from tests.unit.manager.common.history.releases import spec
 from workers.manager.features.artifacts.retention import RetentionApi, find_uploads
 

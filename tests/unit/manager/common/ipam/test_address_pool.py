@@ -10,7 +10,7 @@ from swarmd import api
 from swarmd.api.networking import network_addresses
 from swarmd.store import MemoryBackend, Store, WriteTx
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from workers.manager.common.ipam.address_pool import AddressPool, NoAddressError
 
 

@@ -5,7 +5,7 @@ import pytest
 from swarmd import api
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.common.ipam import drivers
 
 

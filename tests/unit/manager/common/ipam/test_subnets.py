@@ -11,7 +11,7 @@ from swarmd.api import networks
 from swarmd.errors import InvalidArgumentError, ResourceExhaustedError
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from workers.manager.common.ipam import subnets
 
 VXLAN_IDS = subnets.VXLAN_IDS

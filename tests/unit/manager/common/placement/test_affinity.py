@@ -6,7 +6,7 @@ from swarmd import api
 from swarmd.api.scheduling import node_problems
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from tests.unit.manager.scheduler.cluster import node
 from workers.manager.common.placement import affinity
 from workers.manager.common.placement.dirty import is_dirty

@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.orchestrators import new_task
 

@@ -7,8 +7,8 @@ from swarmd.api import grants, labels
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.settings import options
 from swarmd.security.identity import UnixAccount
-from tests.support import builders
-from tests.support.role_client import METHODS
+from tests.support.nodes.role_client import METHODS
+from tests.support.objects import builders
 from workers.manager.control.access import methods
 from workers.manager.control.access.permissions import Permissions, RefusedError
 from workers.manager.control.access.requests import Request

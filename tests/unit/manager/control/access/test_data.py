@@ -5,7 +5,7 @@ import pytest
 from swarmd.api.protos.data_pb2 import MoveDataRequest, RemoveDataRequest, ReplicaData
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support.store_helpers import add
+from tests.support.objects.store_helpers import add
 from tests.unit.manager.control.access.specs import create, grant, refusal, service
 
 

@@ -11,8 +11,8 @@ from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.errors import InvalidArgumentError
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders
-from tests.support.store_helpers import add
+from tests.support.objects import builders
+from tests.support.objects.store_helpers import add
 from tests.unit.manager.control.access.specs import create, grant, refusal, service
 from workers.manager.control import domain_checks, service_writes
 from workers.manager.control.access import grants, restores

@@ -15,8 +15,8 @@ from swarmd.api.settings import kinds
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders
-from tests.support.store_helpers import add
+from tests.support.objects import builders
+from tests.support.objects.store_helpers import add
 from tests.unit.manager.control.access.specs import create, grant, permissions, refusal, service
 from workers.manager.control.access import grant_warnings, restores, specs
 from workers.manager.control.access.grants import validate

@@ -19,8 +19,8 @@ from swarmd.api.protos.revisions_pb2 import (
 from swarmd.security.identity import UnixAccount
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders
-from tests.support.store_helpers import add
+from tests.support.objects import builders
+from tests.support.objects.store_helpers import add
 from workers.manager.control.access import operations
 from workers.manager.control.access.permissions import Permissions
 from workers.manager.control.access.responses import Filter

@@ -8,7 +8,7 @@ from swarmd import api
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support.store_helpers import add
+from tests.support.objects.store_helpers import add
 from tests.unit.manager.control.access.specs import service
 from workers.manager.control.access import restores
 from workers.manager.control.access.permissions import RefusedError

@@ -17,9 +17,9 @@ from swarmd.errors import NotFoundError
 from swarmd.security.identity import UnixAccount
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders, compose
+from tests.support.objects import builders, compose
+from tests.support.objects.store_helpers import add
 from tests.support.paths import ROOT
-from tests.support.store_helpers import add
 from tests.unit.manager.control.access.specs import grant, service
 from workers.manager.control.access import fields, specs
 from workers.manager.control.access.permissions import Permissions, RefusedError

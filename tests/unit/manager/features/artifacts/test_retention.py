@@ -12,7 +12,7 @@ from swarmd.errors import NotLeaderError
 from swarmd.store import MemoryBackend, Store
 from swarmd.store.backend import AlwaysHeld
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from workers.manager.common import cluster_settings
 from workers.manager.features.artifacts.retention import RetentionApi
 

@@ -13,7 +13,7 @@ from swarmd.api.protos.artifacts_pb2 import DownloadRequest, UploadCopy, UploadR
 from swarmd.errors import AlreadyExistsError, PermissionDeniedError, SwarmError, UnavailableError
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from workers.manager.features.artifacts.peers import Peers
 from workers.manager.features.artifacts.server import ArtifactsApi
 from workers.manager.features.artifacts.space import UploadSpace

@@ -12,7 +12,7 @@ from swarmd.common.clock import SystemClock
 from swarmd.features.csi.driver import Drivers
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.csi_driver import CsiDriver
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from workers.manager.features.csi.volume_manager import VolumeManager
 
 State = api.VolumePublishStatus.State

@@ -8,7 +8,7 @@ import pytest
 
 from swarmd import api
 from swarmd.errors import ResourceExhaustedError
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.features.csi.cluster import (
     Cluster,
     Scope,

@@ -9,7 +9,7 @@ from swarmd.api import conditions, networks, nodes
 from swarmd.api.protos.discovery_pb2 import FollowRequest
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.features.discovery import records, server
 from workers.manager.features.discovery.server import DiscoveryApi
 

@@ -15,7 +15,7 @@ from swarmd.rpc.forward import decode_caller, encode_caller
 from swarmd.security.identity import MANAGER, Caller
 from swarmd.store import Deleted, MemoryBackend, Select, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.features.exec import access
 from workers.manager.features.exec.one_off_tasks import OneOffTasks
 

@@ -9,7 +9,7 @@ import pytest
 from swarmd import api
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.features.gossip.engines import Engine
 from workers.manager.features.gossip.introducer import Introducer, engine_address
 from workers.manager.features.gossip.messages import keyring

@@ -16,9 +16,9 @@ from swarmd.common.concurrency import time_limit
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, OutOfSequenceError
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
+from tests.support.objects.store_helpers import add
 from tests.support.paths import ROOT
-from tests.support.store_helpers import add
 from workers.manager.control import references
 from workers.manager.features.proxy import acme_client, certificates, reachability, records, server
 from workers.manager.features.proxy.server import ProxyApi

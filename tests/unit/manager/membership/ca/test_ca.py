@@ -17,7 +17,7 @@ from swarmd.rpc.authorize import NodeStatus
 from swarmd.security.certificates import NodeCertificates, new_request, parse_chain
 from swarmd.security.identity import MANAGER, WORKER, Identity
 from swarmd.security.rejoin import QUORUM_HEADER
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.membership.ca.callers import (
     ANONYMOUS,
     QUORUM_CAPABLE,

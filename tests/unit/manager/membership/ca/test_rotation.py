@@ -12,7 +12,7 @@ from swarmd.security.certificates import encode_issuer, parse_chain
 from swarmd.security.root_ca import RootCA, digest
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import START, FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.membership.ca.rotation import (
     ADOPTION_TIMEOUT_SECONDS,
     BATCH_SIZE,

@@ -10,8 +10,8 @@ from swarmd.store import Store
 from swarmd.store.memory import MemoryBackend
 from swarmd.store.quota import QuotaUsage
 from tests.fakes.clock import FakeClock
-from tests.support import builders
-from tests.support.store_helpers import add
+from tests.support.objects import builders
+from tests.support.objects.store_helpers import add
 from workers.manager.membership.quorum.maintenance import (
     EtcdMaintenance,
     should_compact,

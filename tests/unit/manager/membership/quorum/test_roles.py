@@ -15,8 +15,8 @@ from swarmd.state.state_dir import StateDir
 from swarmd.store import MemoryBackend, Store
 from swarmd.store.backend import AlwaysHeld
 from tests.fakes.clock import FakeClock
-from tests.support import builders
-from tests.support.store_helpers import add, edit
+from tests.support.objects import builders
+from tests.support.objects.store_helpers import add, edit
 from workers.manager.membership.quorum.addresses import AddressBook
 from workers.manager.membership.quorum.forced import ForcedClusterCleanup
 from workers.manager.membership.quorum.members import Member, MemberReconciler

@@ -14,7 +14,7 @@ from swarmd.security.identity import MANAGER
 from swarmd.state.state_dir import StateDir
 from swarmd.store import SqliteBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import store_helpers
+from tests.support.objects import store_helpers
 from workers.manager.membership.startup.autolock import Autolock
 from workers.manager.membership.startup.bootstrap import bootstrap
 from workers.manager.membership.startup.encrypted_store import open_backend

@@ -15,7 +15,7 @@ from swarmd.security.root_ca import RootCA
 from swarmd.state.state_dir import StateDir
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.security.builders import make_certificates
 from workers.manager.membership.startup.bootstrap import bootstrap
 

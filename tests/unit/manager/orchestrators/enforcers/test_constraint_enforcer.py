@@ -10,7 +10,7 @@ from swarmd import api
 from swarmd.api.scheduling import resources
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from workers.manager.orchestrators.enforcers.constraint_enforcer import (
     MESSAGE,
     REASON,

@@ -9,7 +9,7 @@ from typing import Any
 from swarmd import api
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
+from tests.support.objects import builders, store_helpers
 from workers.manager.orchestrators.enforcers.volume_enforcer import VolumeEnforcer
 
 State = api.TaskState

@@ -10,7 +10,7 @@ from swarmd.api import times
 from swarmd.security.identity import WORKER, Caller
 from swarmd.store import Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from workers.manager.relays.log_broker.server import LogBroker
 
 RUNNING = api.TaskState.RUNNING

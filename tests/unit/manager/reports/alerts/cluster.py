@@ -9,8 +9,8 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.store import Store, WriteTx
 from tests.fakes.clock import FakeClock
-from tests.support import builders
-from tests.support.store_helpers import add, edit
+from tests.support.objects import builders
+from tests.support.objects.store_helpers import add, edit
 from workers.manager.common import cluster_settings
 from workers.manager.reports.alerts import targets
 from workers.manager.reports.alerts.server import AlertsApi

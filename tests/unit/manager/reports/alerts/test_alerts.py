@@ -17,8 +17,8 @@ from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.api.releases import canaries
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.node_problems import ProblemKind
-from tests.support import builders
-from tests.support.store_helpers import add, edit
+from tests.support.objects import builders
+from tests.support.objects.store_helpers import add, edit
 from tests.unit.manager.reports.alerts.cluster import Cluster, new_node, new_service
 from workers.manager.reports.alerts import delivery, grouping, targets
 from workers.manager.reports.alerts.detection import Observation

@@ -9,8 +9,8 @@ from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.protos.proxy_pb2 import Domain
 from swarmd.rpc import rolls
-from tests.support import builders
-from tests.support.store_helpers import add, edit
+from tests.support.objects import builders
+from tests.support.objects.store_helpers import add, edit
 from tests.unit.manager.reports.alerts.cluster import State, new_node, new_service
 from workers.manager.reports.condition import abandoned_rolls
 

@@ -12,8 +12,8 @@ from swarmd.api.protos.alerts_pb2 import Alert
 from swarmd.api.settings.cluster_settings import AlertFormat
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support.cluster import wait
-from tests.support.webhook import webhook
+from tests.support.nodes.cluster import wait
+from tests.support.servers.webhook import webhook
 from workers.manager.reports.alerts import notices, targets
 from workers.manager.reports.alerts.delivery import Target
 from workers.manager.reports.alerts.targets import DeliveryError, Message, post, run_command

@@ -12,7 +12,7 @@ from swarmd.api.scheduling.vitals import Vitals
 from swarmd.api.settings import kinds
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.dispatcher.agents import Context
 from workers.manager.features.backup import BackupApi
 from workers.manager.membership.lag import Lag

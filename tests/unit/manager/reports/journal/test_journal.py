@@ -13,7 +13,7 @@ from swarmd.api import conditions, times
 from swarmd.api.lifecycle import memory_restarts
 from swarmd.api.protos.journal_pb2 import ListJournalRequest, WatchJournalRequest
 from swarmd.store import WriteTx
-from tests.support import builders
+from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from workers.manager.reports.journal.journal import Journal
 from workers.manager.reports.journal.server import JournalApi

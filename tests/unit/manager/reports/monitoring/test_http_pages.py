@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack, ExitStack
 from swarmd.config import NodeConfig
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support.ports import free_port
+from tests.support.host.ports import free_port
 from workers.common.wsgi import serve
 from workers.manager.reports.monitoring.http_pages import serve_pages
 

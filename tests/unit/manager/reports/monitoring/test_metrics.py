@@ -12,8 +12,8 @@ from swarmd.api import labels
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders, store_helpers
-from tests.support.impaired_tasks import impaired_tasks
+from tests.support.objects import builders, store_helpers
+from tests.support.objects.impaired_tasks import impaired_tasks
 from workers.common.wsgi import with_head
 from workers.manager.reports.monitoring.metrics import ServiceCounters, metrics_app
 

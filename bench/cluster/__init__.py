@@ -1,0 +1,1 @@
+"""Benchmarks of the managers: their store, scheduling, failover and scale."""

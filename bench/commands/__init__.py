@@ -1,0 +1,1 @@
+"""Benchmarks of single commands and requests."""

@@ -1,0 +1,1 @@
+"""Nodes, load and reporting that the benchmarks share."""

@@ -1,0 +1,1 @@
+"""Sample applications that the tests deploy."""

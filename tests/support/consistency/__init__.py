@@ -1,0 +1,1 @@
+"""Load and faults for a quorum of managers, and the check of the resulting history."""

@@ -1,0 +1,1 @@
+"""Ways to damage files, and to make a host's disks, memory or clock fail."""

@@ -1,0 +1,1 @@
+"""The test process's own environment: its isolation, ports, cgroups and time."""

@@ -1,0 +1,1 @@
+"""Reading the commands that the manual and the product's messages recommend."""

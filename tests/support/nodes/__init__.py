@@ -1,0 +1,1 @@
+"""Starting real nodes, and running commands against them."""

@@ -1,0 +1,1 @@
+"""The pytest plugins that tests/conftest.py registers."""

@@ -1,0 +1,1 @@
+"""Real programs and small servers that a node works with."""

@@ -1,0 +1,1 @@
+"""Building and installing this version of swarmd and earlier releases."""
