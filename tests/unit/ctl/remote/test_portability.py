@@ -40,11 +40,11 @@ def run_without_linux(script: str, *args: str) -> None:
 
 
 def test_every_module_and_deferred_import_loads():
-    """A supervisord.conf is deployed on its server, so only its detection has to be portable."""
+    """`boot` and `supervisord` act on a server, so only the way to them has to be portable."""
     paths = [
         path
         for path in sorted((ROOT / "swarmd/ctl").rglob("*.py"))
-        if not path.is_relative_to(ROOT / "swarmd/ctl/supervisord")
+        if path.parent.name not in ("boot", "supervisord")
     ]
     modules = {".".join(path.relative_to(ROOT).with_suffix("").parts) for path in paths}
     imports = {

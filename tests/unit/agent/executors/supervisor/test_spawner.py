@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import psutil
 import pytest
 
+from tests.support.paths import ROOT
 from workers.agent.executors.supervisor.plugin import spawner
 from workers.agent.spawn import zygote
 from workers.agent.spawn.setup import Descriptors, Setup
@@ -27,7 +28,7 @@ def test_zygote_imports_few_modules():
     modules = {line.split()[-1] for line in imports.splitlines() if line.startswith("import time")}
     assert zygote.__name__ in modules
     assert not modules & {"asyncio", "dataclasses", "json", "logging", "pathlib", "site"}
-    assert len([name for name in modules if name.startswith(("swarmd", "workers"))]) <= 20
+    assert sum((ROOT / f"{name.replace('.', '/')}.py").exists() for name in modules) <= 15
 
 
 @pytest.mark.parametrize("installed", ["the same", "another release", "nothing"])
