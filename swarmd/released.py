@@ -175,6 +175,8 @@ LOCATIONS = {
     "node.run:PATIENCE_SECONDS": "node.run:READY_TIMEOUT_SECONDS",
     "node.signals:Wish": "node.signals:Request",
     "node.signals:Wishes": "node.signals:RequestQueue",
+    "node.signals:listen_for_signals": "node.released_helpers:listen_for_signals",
+    "node.signals:watch_supervisord": "node.released_helpers:watch_supervisord",
     "state_dir": "state.state_dir",
     "supervision.restarts": "supervision.worker_restarts",
 }

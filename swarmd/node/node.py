@@ -87,13 +87,21 @@ class Dependencies:
 class Node:
     """A cluster node. It can be started once, and stopped any number of times."""
 
-    def __init__(self, config: NodeConfig, means: Dependencies | None = None) -> None:
+    def __init__(
+        self,
+        config: NodeConfig,
+        dependencies: Dependencies | None = None,
+        *,
+        means: Dependencies | None = None,  # the released name of `dependencies`
+    ) -> None:
+        if dependencies and means:
+            raise TypeError("means is another name for dependencies: pass only one of them")
         self.started = asyncio.Event()
         self.ready = asyncio.Event()
         self.stopped = asyncio.Event()
         self.closed = asyncio.Event()
         self._config = config
-        self._dependencies = means or Dependencies()
+        self._dependencies = dependencies or means or Dependencies()
         self._state_dir = StateDir(config.state_dir)
         self._real_state_dir = os.path.realpath(config.state_dir)
         self._facts = plan.NodeFacts(joins=bool(config.join_addr))

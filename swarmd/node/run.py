@@ -12,7 +12,7 @@ from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, ExitStatus, SwarmError
 from swarmd.node.errors import NodeBrokenError
 from swarmd.node.node import Dependencies, Node
-from swarmd.node.signals import Request, RequestQueue, listen_for_signals, watch_supervisord
+from swarmd.node.signals import Request, RequestQueue
 from swarmd.system.processes.process import configure_process
 from swarmd.system.service_managers.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
 from swarmd.system.service_managers.units import is_host_stopping
@@ -24,9 +24,10 @@ READY_TIMEOUT_SECONDS: Final = 60.0  # below the TimeoutStartSec of deploy/swarm
 async def run_node(
     config: NodeConfig,
     reload: Callable[[], NodeConfig] | None = None,
-    means: Dependencies | None = None,
+    dependencies: Dependencies | None = None,
     *,
     on_closed: Callable[[], None] = lambda: None,
+    means: Dependencies | None = None,  # the released name of `dependencies`
 ) -> int:
     """Run a node until it stops or fails, and return the process exit status.
 
@@ -36,14 +37,14 @@ async def run_node(
     """
     configure_process()
     logs.set_up("swarmd", config.log_level, config.log_format)
-    node, requests = Node(config, means), RequestQueue()
-    with listen_for_signals(requests):
+    node, requests = Node(config, dependencies, means=means), RequestQueue()
+    with requests.listen_for_signals():
         await node.start()
         try:
             async with asyncio.TaskGroup() as group:
                 background = [
                     group.create_task(_handle_requests(requests, node, reload or (lambda: config))),
-                    group.create_task(watch_supervisord(requests, os.environ)),
+                    group.create_task(requests.watch_supervisord(os.environ)),
                     group.create_task(_notify_ready(node)),
                     group.create_task(_notify_stopping(node)),
                 ]

@@ -56,36 +56,34 @@ class RequestQueue:
         """Request a graceful stop that never escalates to a kill."""
         self._queue.put_nowait(Request.STOP)
 
+    @contextlib.contextmanager
+    def listen_for_signals(self) -> Iterator[None]:
+        """Handle the node's signals during the block, and ignore them afterwards.
 
-@contextlib.contextmanager
-def listen_for_signals(wishes: RequestQueue) -> Iterator[None]:
-    """Handle the node's signals during the block, and ignore them afterwards.
+        The process is then about to exit, and a late Ctrl+C must not interrupt its last messages.
+        """
+        loop = asyncio.get_running_loop()
+        handlers = {
+            signal.SIGINT: self.stop,
+            signal.SIGTERM: self.stop,
+            signal.SIGHUP: self.reload,
+            SHUTDOWN_SIGNAL: self.shut_down,
+        }
+        for number, handler in handlers.items():
+            loop.add_signal_handler(number, handler)
+        try:
+            yield
+        finally:
+            for number in handlers:
+                loop.remove_signal_handler(number)
+                signal.signal(number, signal.SIG_IGN)
 
-    The process is then about to exit, and a late Ctrl+C must not interrupt its final log messages.
-    """
-    loop = asyncio.get_running_loop()
-    handlers = {
-        signal.SIGINT: wishes.stop,
-        signal.SIGTERM: wishes.stop,
-        signal.SIGHUP: wishes.reload,
-        SHUTDOWN_SIGNAL: wishes.shut_down,
-    }
-    for number, handler in handlers.items():
-        loop.add_signal_handler(number, handler)
-    try:
-        yield
-    finally:
-        for number in handlers:
-            loop.remove_signal_handler(number)
-            signal.signal(number, signal.SIG_IGN)
+    async def watch_supervisord(self, environment: Mapping[str, str]) -> None:
+        """Request a stop when the supervisord that started this process exits.
 
-
-async def watch_supervisord(wishes: RequestQueue, environment: Mapping[str, str]) -> None:
-    """Request a stop when the supervisord that started this process exits.
-
-    Otherwise this node would hold the lock against the one that the next supervisord starts.
-    """
-    if environment.get("SUPERVISOR_ENABLED"):
-        supervisord = os.getppid()
-        await wait_for_exit(supervisord)
-        wishes.lose_supervisord()
+        Otherwise this node would hold the lock against the one that the next supervisord starts.
+        """
+        if environment.get("SUPERVISOR_ENABLED"):
+            supervisord = os.getppid()
+            await wait_for_exit(supervisord)
+            self.lose_supervisord()

@@ -2,17 +2,21 @@
 
 import pickle
 import pkgutil
+import signal
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 from random import Random
 
 import pytest
 from swarmd.state_dir import StateDir
 
-from swarmd import api, released
+from swarmd import Node, NodeConfig, api, released
 from swarmd.api import host_tasks, labels, listening
+from swarmd.ipc.shutdown import SHUTDOWN_SIGNAL
 from swarmd.node.node import Means
+from swarmd.node.signals import Wish, Wishes, listen_for_signals, watch_supervisord
 from swarmd.supervision.worker_restarts import Limits, RestartTracker
 from tests.support.paths import ROOT
 
@@ -72,3 +76,21 @@ def test_limits_keep_their_field_names():
 
 def test_state_dir_is_importable_from_its_old_module():
     assert Path("/state/tasks") == StateDir(Path("/state")).tasks
+
+
+def test_dependencies_have_both_names():
+    config, means = NodeConfig(), Means()
+    nodes = Node(config, means), Node(config, means=means), Node(config, dependencies=means)
+    assert all(node._dependencies is means for node in nodes)
+    with pytest.raises(TypeError, match="pass only one"):
+        Node(config, means, means=means)
+
+
+async def test_signal_functions_keep_their_parameters(request):
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, SHUTDOWN_SIGNAL):
+        request.addfinalizer(partial(signal.signal, number, signal.getsignal(number)))
+    wishes = Wishes()
+    await watch_supervisord(wishes=wishes, environment={})
+    with listen_for_signals(wishes=wishes):
+        signal.raise_signal(signal.SIGHUP)
+        assert Wish.RELOAD is await wishes.next()

@@ -76,7 +76,9 @@ async def test_failed_signal_consumer_stops_the_node(harness, monkeypatch, caplo
     monkeypatch.setattr(RequestQueue, "next", fail)
     monkeypatch.setattr(run, "configure_process", lambda: None)
     monkeypatch.setattr(run.logs, "set_up", lambda *_: None)
-    monkeypatch.setattr(run, "listen_for_signals", contextlib.nullcontext)
+    monkeypatch.setattr(run.RequestQueue, "listen_for_signals", contextlib.nullcontext)
     async with asyncio.timeout(60):
-        assert 1 == await run.run_node(harness.node._config, means=harness.node._dependencies)
+        assert 1 == await run.run_node(
+            harness.node._config, dependencies=harness.node._dependencies
+        )
     assert "injected" in caplog.text

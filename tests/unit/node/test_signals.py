@@ -7,7 +7,7 @@ import signal
 
 import pytest
 
-from swarmd.node.signals import Request, RequestQueue, listen_for_signals, watch_supervisord
+from swarmd.node.signals import Request, RequestQueue
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1)
 
@@ -26,7 +26,7 @@ def handlers():
 async def test_first_signal_stops_and_second_kills(handlers, first, second):
     now = itertools.count()
     requests = RequestQueue(lambda: next(now))
-    with listen_for_signals(requests):
+    with requests.listen_for_signals():
         for number, expected in ((first, Request.STOP), (second, Request.KILL)):
             os.kill(os.getpid(), number)
             assert expected is await requests.next()
@@ -44,14 +44,14 @@ async def test_signals_in_quick_succession_count_once():
 
 async def test_sighup_reloads(handlers):
     requests = RequestQueue()
-    with listen_for_signals(requests):
+    with requests.listen_for_signals():
         for _ in range(2):
             os.kill(os.getpid(), signal.SIGHUP)
             assert Request.RELOAD is await requests.next()
 
 
 async def test_sigint_is_ignored_during_final_shutdown(handlers):
-    with listen_for_signals(RequestQueue()):
+    with RequestQueue().listen_for_signals():
         pass
     os.kill(os.getpid(), signal.SIGINT)
 
@@ -65,4 +65,4 @@ async def test_supervisord_exit_never_escalates_to_kill():
 
 async def test_watch_returns_without_a_supervisord():
     async with asyncio.timeout(60):
-        await watch_supervisord(RequestQueue(), {})
+        await RequestQueue().watch_supervisord({})
