@@ -6,7 +6,7 @@ Nothing here depends on a session, so a restarted agent supervises its tasks wit
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from random import Random
 from typing import Final
 
@@ -45,53 +45,54 @@ _MAX_RETRY_SECONDS: Final = 30.0
 _CLEANUPS: Final = {Call.RESET: "reset it for a restart", Call.REMOVE: "remove it"}
 
 
-async def _do_nothing(*_: object) -> None:
-    """Stand in for an optional hook."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TaskContext:
+    """Everything that a task needs from its node. `TaskSet` provides one for all its tasks."""
+
+    clock: Clock
+    rng: Random
+    statuses: Statuses
+    starts: StartLimit
+    router: TrafficRouter
+    prober: Prober
+
+    # Queries
+    resolve: Resolve
+    find_peers: FindPeers
+    secret_values: SecretValues
+    has_lease_lapsed: Callable[[str], bool]
+    has_stack_stopped: Callable[[api.Task], bool]
+
+    # Hooks, in the order of a task's life
+    before_prepare: Callable[["TaskManager"], None]
+    """Raises NotReadyError to hold the task back."""
+    before_start: Callable[["TaskManager"], Awaitable[None]]
+    """Returns when the task may start."""
+    on_status: Callable[["TaskManager"], None]
+    before_remove: Callable[[api.Task, Controller], Awaitable[None]]
 
 
 class TaskManager:
     """The owner of one task. `run` returns once the task is removed from this host."""
 
-    def __init__(
-        self,
-        task: api.Task,
-        *,
-        resolve: Resolve,
-        statuses: Statuses,
-        starts: StartLimit,
-        clock: Clock,
-        rng: Random,
-        missed_end: MissedEnd | None = None,
-        router: TrafficRouter | None = None,
-        prober: Prober | None = None,
-        on_status: Callable[["TaskManager"], None] = lambda _: None,
-        has_lease_lapsed: Callable[[str], bool] = lambda _: False,
-        find_peers: FindPeers = lambda *_, **__: (),
-        secret_values: SecretValues = lambda _: (),
-        has_stack_stopped: Callable[[api.Task], bool] = lambda _: False,
-        before_prepare: Callable[["TaskManager"], None] = lambda _: None,
-        before_start: Callable[["TaskManager"], Awaitable[None]] = _do_nothing,
-        before_remove: Callable[[api.Task, Controller], Awaitable[None]] = _do_nothing,
-    ) -> None:
-        self._statuses = statuses
-        self._starts = starts
-        self._router = router or TrafficRouter()
-        self._prober = prober or Prober()
-        self._on_status = on_status
-        self._has_lease_lapsed = has_lease_lapsed
-        self._has_stack_stopped = has_stack_stopped
-        self._before_prepare = before_prepare
-        self._before_start = before_start
-        self._before_remove = before_remove
-        self._clock = clock
-        self._record = TaskRecord(task, self._publish, clock, secret_values)
+    def __init__(self, task: api.Task, context: TaskContext, missed_end: MissedEnd | None) -> None:
+        self._context = context
+        self._record = TaskRecord(task, self._publish, context.clock, context.secret_values)
         self._record.missed_end = missed_end
-        self._engine = ControllerHandle(self._record, resolve)
+        self._engine = ControllerHandle(self._record, context.resolve)
         self._watch = TaskWatch(
-            self._record, resolve, self._router, self._prober, clock, rng=rng, find_peers=find_peers
+            self._record,
+            context.resolve,
+            context.router,
+            context.prober,
+            context.clock,
+            rng=context.rng,
+            find_peers=context.find_peers,
         )
-        self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
-        self._failures = Failures(f"manage task {tasks.name(task)}", clock, ProblemKind.TASKS)
+        self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, context.rng)
+        self._failures = Failures(
+            f"manage task {tasks.name(task)}", context.clock, ProblemKind.TASKS
+        )
         self._retries = Changes()
 
     @property
@@ -248,8 +249,8 @@ class TaskManager:
 
     def _publish(self) -> None:
         if not self.state.is_unassigned:
-            self._statuses.record(self.task, self.status)
-        self._on_status(self)
+            self._context.statuses.record(self.task, self.status)
+        self._context.on_status(self)
 
     def _is_current(self, step: Step) -> bool:
         return task_steps.next_step(self.state) is step
@@ -283,9 +284,9 @@ class TaskManager:
         if call is Call.SHUTDOWN:
             return await self._stop()
         if call is Call.PREPARE:
-            self._before_prepare(self)
-            await self._statuses.wait_saved()
-            async with self._starts.begin(self.task.service_id, call):
+            self._context.before_prepare(self)
+            await self._context.statuses.wait_saved()
+            async with self._context.starts.begin(self.task.service_id, call):
                 await (await self._engine.get(call)).prepare()
         elif call is Call.RESET:
             await (await self._engine.get(call)).reset()
@@ -293,7 +294,7 @@ class TaskManager:
         elif call is Call.REMOVE:
             with contextlib.suppress(errors.RejectedError, errors.GoneError):
                 controller = await self._engine.get(call)
-                await self._before_remove(self.task, controller)
+                await self._context.before_remove(self.task, controller)
                 await controller.remove()
         elif call is Call.WAIT:
             await self._watch.wait(await self._engine.get(call))
@@ -302,11 +303,11 @@ class TaskManager:
         return await self._engine.details()
 
     async def _start(self) -> api.TaskStatus:
-        await self._before_start(self)
-        await self._router.prepare(self.task)
+        await self._context.before_start(self)
+        await self._context.router.prepare(self.task)
         # Save first, so that after a crash the database shows that the task may have started.
-        await self._statuses.wait_saved()
-        async with self._starts.begin(self.task.service_id, Call.START):
+        await self._context.statuses.wait_saved()
+        async with self._context.starts.begin(self.task.service_id, Call.START):
             try:
                 await self._watch.start(await self._engine.get(Call.START))
             except errors.MissingPayloadError:  # A boot has deleted what an earlier agent prepared.
@@ -317,23 +318,23 @@ class TaskManager:
         if self.task.endpoint.ports and details.HasField("container"):
             started = self.snapshot()
             started.status.CopyFrom(details)
-            if error := await self._router.wait_listening(started):
+            if error := await self._context.router.wait_listening(started):
                 self._record.stop(StopReason.UNHEALTHY, error)
         return details
 
     async def _stop(self) -> api.TaskStatus:
         """Save the reason, wait until the task has left traffic, and only then signal it."""
-        await self._statuses.wait_saved()
+        await self._context.statuses.wait_saved()
         is_running = self.status.state == api.TaskState.RUNNING
-        interrupted = await self._router.drain(self.snapshot()) if is_running else ""
-        controller, began = await self._engine.get(Call.SHUTDOWN), self._clock.monotonic()
+        interrupted = await self._context.router.drain(self.snapshot()) if is_running else ""
+        controller, began = await self._engine.get(Call.SHUTDOWN), self._context.clock.monotonic()
         with contextlib.suppress(errors.GoneError):
             if await self._may_overlap(controller):
                 async with background(self._release_slot()):
                     await controller.shutdown()
             else:
                 await controller.shutdown()
-        return await self._engine.stop_details(self._clock.monotonic() - began, interrupted)
+        return await self._engine.stop_details(self._context.clock.monotonic() - began, interrupted)
 
     async def _may_overlap(self, controller: Controller) -> bool:
         """Return whether the task's replacement can start during its grace period."""
@@ -342,22 +343,22 @@ class TaskManager:
             and overlap.allows_early_replacement(self.task)
             and isinstance(controller, Monitored)
             and (await self._engine.details()).container.pid > 0
-            and not await self._prober.has_exclusive_resource(await controller.processes())
+            and not await self._context.prober.has_exclusive_resource(await controller.processes())
         )
 
     async def _release_slot(self) -> None:
         """Report the failure of a hung task before its exit, so that a manager replaces it."""
-        await self._clock.sleep(overlap.EXIT_SECONDS)
+        await self._context.clock.sleep(overlap.EXIT_SECONDS)
         if not self.state.is_unassigned:
             self._record.change(replace(self.state, is_replaceable=True))
-            self._statuses.announce(self.task.id, self._record.expected_failure())
+            self._context.statuses.announce(self.task.id, self._record.expected_failure())
 
     def _message(self, step: Step) -> str:
         """Return a step's status message. A task that restarts locally needs no reload."""
         prepared = self._engine.prepared_as
         if step.call is Call.START and prepared and TaskLabel.RELOAD.read(prepared):
             return reloads.acknowledgement(prepared)
-        if step.call is Call.START and self._router.forwards_to(self.task):
+        if step.call is Call.START and self._context.router.forwards_to(self.task):
             return TaskCondition.PORT_PENDING.text()
         return step.message
 
@@ -367,10 +368,10 @@ class TaskManager:
         if not self._is_current(step):
             return
         if step.call is Call.RESET:
-            self._statuses.discard(self.task.id)
-        elif task_steps.is_terminal(state) and self._has_stack_stopped(self.task):
+            self._context.statuses.discard(self.task.id)
+        elif task_steps.is_terminal(state) and self._context.has_stack_stopped(self.task):
             self._record.stop(StopReason.NODE_SHUTDOWN)
-        elif task_steps.is_terminal(state) and self._has_lease_lapsed(self.task.id):
+        elif task_steps.is_terminal(state) and self._context.has_lease_lapsed(self.task.id):
             self._record.stop(StopReason.LEASE_EXPIRED)
         self._record.advance(state, message, details)
 
@@ -383,7 +384,7 @@ class TaskManager:
             await self._back_off(error)
         elif isinstance(error, errors.StoppedError) and self.state.stop(error.reason) != self.state:
             self._record.stop(error.reason)
-        elif step.call is not Call.SHUTDOWN and self._has_stack_stopped(self.task):
+        elif step.call is not Call.SHUTDOWN and self._context.has_stack_stopped(self.task):
             self._record.stop(StopReason.NODE_SHUTDOWN)
         else:
             await self._fail(step, error)
@@ -395,7 +396,7 @@ class TaskManager:
         if isinstance(error, errors.NotReadyError):
             log.debug("task is waiting", extra=self._record.fields(reason=reason))
             seconds = 0.0 if isinstance(error, errors.InProgressError) else self._backoff.next()
-            await wait_event(self._retries.next, self._clock, seconds)
+            await wait_event(self._retries.next, self._context.clock, seconds)
         else:
             await self._wait_to_retry(reason)
 
@@ -403,7 +404,7 @@ class TaskManager:
         # Everyone who can list nodes sees their problems, so omit the task's output.
         cause = masking.hide_credentials(conditions.split_output(reason)[0])
         self._failures.add(masking.hide_values(cause, self.task.spec.container.env))
-        await wait_event(self._retries.next, self._clock, self._backoff.next())
+        await wait_event(self._retries.next, self._context.clock, self._backoff.next())
         self._failures.clear_unless_repeated()
 
     async def _fail(self, step: Step, error: BaseException) -> None:

@@ -48,7 +48,7 @@ from workers.agent.tasks.start_conditions import StartConditions, is_local_boot_
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.statuses import Statuses
 from workers.agent.tasks.task_db import TaskDb
-from workers.agent.tasks.task_manager import TaskManager
+from workers.agent.tasks.task_manager import TaskContext, TaskManager
 from workers.agent.tasks.task_steps import Call
 from workers.common.resumption import may_resume
 
@@ -93,13 +93,10 @@ class TaskSet:
         self._reporter = reporter
         self._directory = dirs.disk.tasks
         self._clock = clock
-        self._rng = rng
         self._router = router or TrafficRouter()
-        self._prober = prober or Prober()
         self._retain_logs = retain_logs
         self._boot = boot or boots.Boot()
         self._statuses = Statuses(db, reporter, self._boot)
-        self._starts = StartLimit(_MAX_CONCURRENT_STARTS, _START_SLOT_SECONDS, clock)
         self._dependencies = DependencySet()
         no_plugins = VolumeSet(Drivers(()), dirs.disk.volumes, clock, rng)
         self.volumes = no_plugins if volumes is None else volumes
@@ -145,6 +142,23 @@ class TaskSet:
             leases=self.leases,
             networks=networks,
             clock=clock,
+        )
+        self._context = TaskContext(
+            clock=clock,
+            rng=rng,
+            statuses=self._statuses,
+            starts=StartLimit(_MAX_CONCURRENT_STARTS, _START_SLOT_SECONDS, clock),
+            router=self._router,
+            prober=prober or Prober(),
+            resolve=self._controller,
+            find_peers=self._find_peers,
+            secret_values=self._dependencies.secret_values,
+            has_lease_lapsed=self.leases.has_lapsed,
+            has_stack_stopped=self.gates.has_stopped,
+            before_prepare=self.gates.require_open,
+            before_start=self._start_conditions.wait,
+            on_status=self._on_status,
+            before_remove=self._before_remove,
         )
         self._cleanup = Cleanup(
             self._all_managers,
@@ -339,25 +353,8 @@ class TaskSet:
         manager.unassign()
 
     def _start(self, task: api.Task) -> TaskManager:
-        manager = TaskManager(
-            task,
-            resolve=self._controller,
-            statuses=self._statuses,
-            starts=self._starts,
-            missed_end=self._outages.missed_ends.pop(task.id, None) if self._outages else None,
-            router=self._router,
-            on_status=self._on_status,
-            prober=self._prober,
-            has_lease_lapsed=self.leases.has_lapsed,
-            find_peers=self._find_peers,
-            secret_values=self._dependencies.secret_values,
-            has_stack_stopped=self.gates.has_stopped,
-            before_prepare=self.gates.require_open,
-            before_start=self._start_conditions.wait,
-            before_remove=self._before_remove,
-            clock=self._clock,
-            rng=self._rng,
-        )
+        missed_end = self._outages.missed_ends.pop(task.id, None) if self._outages else None
+        manager = TaskManager(task, self._context, missed_end)
         self._by_slot[task.service_id, task.slot].append(manager)
         self._group.create_task(self._run_manager(manager))
         self._task_added.notify()

@@ -19,8 +19,10 @@ from workers.agent.executors.errors import (
     RejectedError,
     TemporaryError,
 )
+from workers.agent.networks.router import TrafficRouter
+from workers.agent.tasks.probes import Prober
 from workers.agent.tasks.start_limit import StartLimit
-from workers.agent.tasks.task_manager import TaskManager
+from workers.agent.tasks.task_manager import TaskContext, TaskManager
 from workers.common.reconcile import reporting_to
 
 State = api.TaskState
@@ -52,6 +54,10 @@ class Statuses:
         return [status.state for status in self.recorded.get(task.id, [])]
 
 
+async def do_nothing(*_) -> None:
+    pass
+
+
 class Host:
     """A fake engine and its task managers. `stop` simulates the exit of the agent."""
 
@@ -70,14 +76,24 @@ class Host:
         return self.engine.controller(task, Dependencies(), None)
 
     def assign(self, task: api.Task) -> TaskManager:
-        manager = TaskManager(
-            task,
-            resolve=self.resolve,
-            statuses=self.statuses,
-            starts=self.starts,
+        context = TaskContext(
             clock=self.clock,
             rng=random.Random(0),
+            statuses=self.statuses,
+            starts=self.starts,
+            router=TrafficRouter(),
+            prober=Prober(),
+            resolve=self.resolve,
+            find_peers=lambda *_, **__: (),
+            secret_values=lambda _: (),
+            has_lease_lapsed=lambda _: False,
+            has_stack_stopped=lambda _: False,
+            before_prepare=lambda _: None,
+            before_start=do_nothing,
+            on_status=lambda _: None,
+            before_remove=do_nothing,
         )
+        manager = TaskManager(task, context, missed_end=None)
         self.managers[task.id] = manager
         self.runs[task.id] = asyncio.create_task(manager.run())
         return manager
