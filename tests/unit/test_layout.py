@@ -146,11 +146,33 @@ def test_parent_imports_no_heavy_dependencies():
     assert "[]" == result.stdout.splitlines()[-1]
 
 
+def _layers(container: str) -> list[str]:
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]
+    contracts = (item for item in settings["contracts"] if item.get("containers") == [container])
+    return next(contracts)["layers"]
+
+
+def test_architecture_shows_the_layers_of_the_contracts():
+    lines = (ROOT / "docs/development/architecture.md").read_text().splitlines()
+    rows = [line.split("│") for line in lines if line.count("│") == 2]
+    assert rows
+    for container, *cells in zip(*rows, strict=True):
+        shown = "\n".join(map(str.strip, cells)).strip().replace(",\n", ", ").replace(",", " |")
+        assert _layers(container.strip()) == ["__main__", *shown.splitlines()]
+
+
+def test_unit_tests_mirror_the_source():
+    unit = ROOT / "tests/unit"
+    directories = {path.parent.relative_to(unit) for path in unit.rglob("test_*.py")}
+    assert {Path("fakes"), Path("pairs")} == {
+        path
+        for path in directories
+        if not any((ROOT / package / path).is_dir() for package in ("swarmd", "workers"))
+    }
+
+
 def test_every_api_module_has_a_layer():
-    contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"][
-        "contracts"
-    ]
-    (layers,) = (item["layers"] for item in contracts if item.get("containers") == ["swarmd.api"])
+    layers = _layers("swarmd.api")
     listed = {name for layer in layers for name in layer.split(" : ")} | {"protos", "generate"}
     package = ROOT / "swarmd/api"
     modules = [
