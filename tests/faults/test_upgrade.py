@@ -12,17 +12,15 @@ from tests.support.paths import ROOT
 from tests.support.versions.releases import (
     FIRST_RELEASE,
     LAST_RELEASE,
+    RELEASES,
     UpgradableNode,
     check_out,
     install_release,
     switch_release,
 )
 
-pytestmark = [
-    pytest.mark.faults,
-    pytest.mark.timeout(300),
-    pytest.mark.parametrize("commit", [FIRST_RELEASE, LAST_RELEASE], ids=["first", "last"]),
-]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
+NAMES = {commit: version for version, commit in RELEASES.items()} | {LAST_RELEASE: "last"}
 
 
 @pytest.fixture
@@ -36,6 +34,7 @@ def scale(node: UpgradableNode, service: str, replicas: int) -> None:
     assert 0 == result.returncode, result.stdout + result.stderr
 
 
+@pytest.mark.parametrize("commit", RELEASES.values(), ids=NAMES.get)
 def test_upgrade_and_rollback_keep_tasks(node: UpgradableNode, commit: str) -> None:
     source = check_out(commit, node.root / "released")
     old_release, new_release = (
@@ -65,6 +64,7 @@ def test_upgrade_and_rollback_keep_tasks(node: UpgradableNode, commit: str) -> N
 
 
 @pytest.mark.skipif(bool(skip_reason()), reason=skip_reason() or "")
+@pytest.mark.parametrize("commit", [FIRST_RELEASE, LAST_RELEASE], ids=NAMES.get)
 def test_mixed_version_managers_form_a_quorum(node: UpgradableNode, commit: str) -> None:
     source = check_out(commit, node.root / "released")
     old_release, new_release = (
