@@ -32,11 +32,19 @@ need_packages() {
   [ ${#missing[@]} -gt 0 ] || return 0
   uses_apt || die "install this system's equivalents of these Debian packages: ${missing[*]}"
   [ "$(id -u)" = 0 ] || die "${missing[*]} is missing. Run: sudo apt-get install -y ${missing[*]}"
-  say "installing ${missing[*]}"
+  install_packages "${missing[@]}" || die "could not install ${missing[*]}"
+}
+
+# install_packages PACKAGE…: deploy/testing.sh replaces this function.
+install_packages() {
+  say "installing $*"
+  apt_install "$@"
+}
+
+apt_install() {
   # Without a network, the lists and the cache may still have the packages.
   apt-get update -qq >&2 || true
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >&2 ||
-    die "could not install ${missing[*]}"
+  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >&2
 }
 
 python_version() { "$1" -c 'import sys; print("%d.%d" % sys.version_info[:2])' 2>/dev/null; }

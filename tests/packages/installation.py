@@ -86,6 +86,27 @@ def test_quickstart(server):
     assert server.run("pgrep -u anna; ls /home/anna/.local/state")[1] == ""
 
 
+def test_packages_for_the_tests_add_no_service(cloud, server):
+    packages = ("docker.io", "logrotate", "openssh-server", "postgresql", "redis-server")
+    script = f"set -eu; . deploy/testing.sh; need_packages false {' false '.join(packages)}"
+    install = f"cd {CLONE}; script -qec {shlex.quote(f'bash -c {shlex.quote(script)}')} /dev/null"
+    services = """
+        systemctl list-unit-files --no-legend --state=enabled
+        pgrep -l 'cron|containerd|dockerd|postgres|redis|sshd' | cut -d' ' -f2
+        find /etc/rc?.d -name 'S*' | sort
+    """
+    server.check("apt update; apt install cron")
+    before, cron = server.check(services), server.check("pgrep -x cron")
+    status, output = server.run(f"{install} <<<''")
+    assert (1, True) == (status, " ".join(packages) in output), output
+    assert server.run("command -v logrotate")[0] != 0
+    server.check(f"{install} <<<y; command -v dockerd logrotate sshd pg_ctlcluster redis-server")
+    assert (before, cron) == (server.check(services), server.check("pgrep -x cron"))
+    cloud.power_off(server)
+    cloud.power_on(server)
+    assert before == server.check(services)
+
+
 def test_without_root(cloud, server, tmp_path):
     (tmp_path / "pipx.txt").write_text("pip\n")  # pipx installs its own copy
     cloud.publish_wheels(tmp_path / "pipx.txt", "3.13")
