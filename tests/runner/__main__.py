@@ -76,8 +76,7 @@ def _plans(mode: str, jobs: str, suites: Iterable[str], runner: Runner) -> Itera
 
 
 def main(mode: str, jobs: str, install_wall: str, *suites: str) -> int:
-    if problems := list(SELECTION.problems()):
-        sys.exit("\n".join(f"tests/runner/selection.toml: {problem}" for problem in problems))
+    SELECTION.exit_if_invalid()
     if unknown := [name for name in suites if name not in SELECTION.suites]:
         sys.exit(f'unknown suite "{unknown[0]}": use one of {", ".join(SELECTION.suites)}')
     start = time.monotonic() - float(install_wall)
@@ -93,8 +92,10 @@ def main(mode: str, jobs: str, install_wall: str, *suites: str) -> int:
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             signal.signal(number, runner.interrupt)
         runner.run(_plans(mode, jobs, suites, runner))
-    lines = summary.summarize(runner.stages, time.monotonic() - start, reference.seconds)
-    _show("\n".join(["", *lines]))
+    lines = [""]
+    if mode != "default":
+        lines += summary.describe_times(runner.stages, time.monotonic() - start, reference.seconds)
+    _show("\n".join([*lines, *summary.describe_results(runner.stages)]))
     return int(runner.has_failed)
 
 

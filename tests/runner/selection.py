@@ -1,16 +1,19 @@
-"""The lists of selection.toml, which assign each test to one stage or suite."""
+"""The lists of selection.toml: the stage or suite of each test, and the suites of each path."""
 
 import itertools
 import re
+import sys
 import tomllib
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from tests.runner.helpers import Helpers
 from tests.support.paths import ROOT
 
 _OPEN_DIRECTORIES: Final = ("unit", "fuzz")  # Only their new files need no entry.
+_SOURCE: Final = ("swarmd", "workers")
 _TEST: Final = re.compile(r"^(?:def test_|async def test_|class Test)", re.MULTILINE)
 
 
@@ -18,6 +21,9 @@ class Group(NamedTuple):
     """A stage of CI or a suite."""
 
     budget: int = 0
+    minutes: int = 0
+    paths: Sequence[str] = ()
+    """The files and directories whose changes select a suite, relative to the repository."""
     tests: Sequence[str] = ()
     repeats: Sequence[str] = ()
     """Tests of other groups, or `ci.STAGE` for all of one, to run again in this environment."""
@@ -30,7 +36,8 @@ class Selection:
 
     def __init__(self, document: Mapping[str, Any], directory: Path) -> None:
         self._directory = directory
-        self._limits = document["limits"]
+        self._limit = document["max_budget"]
+        self.ci_minutes = document["ci_minutes"]
         self.ci = {name: Group(**table) for name, table in document["ci"].items()}
         self.suites = {name: Group(**table) for name, table in document["suites"].items()}
         self._groups = [*self.ci.values(), *self.suites.values(), Group(**document["vm"])]
@@ -49,6 +56,20 @@ class Selection:
             *(f"--{'deselect' if '::' in entry else 'ignore'}=tests/{entry}" for entry in excluded),
         ]
 
+    def affected(self, changed: Sequence[str]) -> dict[str, list[str]]:
+        """Return each suite that the changed files affect, with those files."""
+        root, helpers, reasons = self._directory.parent, Helpers(self._directory), {}
+        for name, suite in self.suites.items():
+            entries = (entry.partition("::")[0] for entry in (*suite.tests, *suite.repeats))
+            used = helpers.used_by(filter(Path.is_file, map(self._directory.joinpath, entries)))
+            if files := [path for path in changed if root / path in used or _selects(suite, path)]:
+                reasons[name] = files
+        return reasons
+
+    def exit_if_invalid(self) -> None:
+        if problems := list(self.problems()):
+            sys.exit("\n".join(f"tests/runner/selection.toml: {problem}" for problem in problems))
+
     def problems(self) -> Iterator[str]:
         """Yield the errors in the lists."""
         for entry in itertools.chain(self._entries, *map(self._repeats, self._groups)):
@@ -61,9 +82,23 @@ class Selection:
             name = path.relative_to(self._directory).as_posix()
             if not any(_contains(entry, name) for entry in self._entries) and _has_tests(path):
                 yield f"{name} is in no list: add it to a suite"
-        yield from _check_room("CI", self.ci.values(), self._limits["ci"])
+        yield from _check_room("CI", self.ci.values(), self._limit)
         for name, suite in self.suites.items():
-            yield from _check_room(f"suite {name}", [suite], self._limits["suite"])
+            yield from _check_room(f"suite {name}", [suite], self._limit)
+        yield from self._check_paths()
+
+    def _check_paths(self) -> Iterator[str]:
+        root, suites = self._directory.parent, self.suites.values()
+        for name, suite in self.suites.items():
+            if not (suite.paths and suite.minutes):
+                yield f"suite {name} needs paths and minutes"
+            for path in suite.paths:
+                if not (root / path).exists() or path.endswith("/"):
+                    yield f"{path} in suite {name} does not name a file or directory: correct it"
+        modules = (path for package in _SOURCE for path in sorted(root.glob(f"{package}/**/*.py")))
+        for module in (path.relative_to(root).as_posix() for path in modules):
+            if not module.endswith("/__init__.py") and not any(_selects(s, module) for s in suites):
+                yield f"{module} belongs to no suite: add it or its package to a suite's paths"
 
     def _repeats(self, group: Group) -> list[str]:
         stages = {f"ci.{name}": stage.tests for name, stage in self.ci.items()}
@@ -82,6 +117,10 @@ class Selection:
 
 def _contains(outer: str, inner: str) -> bool:
     return inner == outer or inner.startswith((f"{outer}/", f"{outer}::", f"{outer}["))
+
+
+def _selects(suite: Group, path: str) -> bool:
+    return any(_contains(outer, path) for outer in suite.paths)
 
 
 def _has_tests(path: Path) -> bool:

@@ -14,10 +14,16 @@ _OUTPUT_LINES: Final = 15
 _TIME_COLUMNS: Final = "   WALL     CPU"
 
 
-def summarize(stages: Sequence[Stage], wall_seconds: float, unit_seconds: float) -> Iterator[str]:
-    """Yield the lines of the summary. A stage that fails outside a test counts as one failure."""
+def describe_times(
+    stages: Sequence[Stage], wall_seconds: float, unit_seconds: float
+) -> Iterator[str]:
+    """Yield the tables of the slowest files and of the budgets."""
     yield from _slowest_files(stages)
     yield from _budgets(stages, wall_seconds, unit_seconds)
+
+
+def describe_results(stages: Sequence[Stage]) -> Iterator[str]:
+    """Yield the failures and the totals. A stage that fails outside a test counts as one."""
     skipped = find_skipped(stages)
     if reasons := Counter(skipped.values()).most_common(_SKIP_REASONS):
         yield "Most skips: " + "; ".join(f"{reason} ({count})" for reason, count in reasons)
