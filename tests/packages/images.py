@@ -3,8 +3,8 @@
 from functools import partial
 from pathlib import Path
 
+from tests.support.debian import bootstrap
 from tests.support.versions.build_cache import build_once
-from tests.support.versions.debian import bootstrap
 
 _TOOLS = "procps,man-db,bash-completion"
 _DEPENDENCIES = "python3 iproute2 nftables netbase"

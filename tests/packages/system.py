@@ -10,8 +10,8 @@ from typing import Self
 
 import psutil
 
+from tests.support.debian import Shell
 from tests.support.nodes.cluster import wait
-from tests.support.versions.debian import Shell
 from workers.agent.executors.supervisor.isolation import cgroup_mount
 
 _COMMAND_TIMEOUT = 900

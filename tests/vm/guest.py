@@ -6,8 +6,8 @@ import subprocess
 from pathlib import Path
 from typing import Self
 
+from tests.support.debian import Shell
 from tests.support.paths import ROOT
-from tests.support.versions.debian import Shell
 from tests.vm.architectures import Architecture
 
 _COMMAND_TIMEOUT = 3600

@@ -14,8 +14,8 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+from tests.support.debian import bootstrap
 from tests.support.paths import ROOT
-from tests.support.versions.debian import bootstrap
 from tests.vm.architectures import Architecture
 
 _BINFMT = Path("/proc/sys/fs/binfmt_misc")

@@ -11,9 +11,9 @@ from pathlib import Path
 import psutil
 import pytest
 
+from tests.support.debian import Shell
 from tests.support.host import cgroups
 from tests.support.nodes.cluster import wait
-from tests.support.versions.debian import Shell
 
 MAIL_ADDRESS = "10.0.2.25"
 _NAMESPACES = ("--mount", "--net", "--uts", "--cgroup", "--pid")
