@@ -107,6 +107,15 @@ def test_packages_for_the_tests_add_no_service(cloud, server):
     assert before == server.check(services)
 
 
+def test_tests_with_sudo_leave_no_file_of_root(server):
+    script = (
+        ". deploy/testing.sh; return_files_at_exit; finish_with sh -c 'mkdir -p .venv/a; exit 3'"
+    )
+    sudo = f"cd {CLONE}; SUDO_UID=$(id -u anna) bash -euc {shlex.quote(script)}"
+    assert (3, "") == server.run(sudo)
+    run_as_user(server, "rm -r .venv")
+
+
 def test_without_root(cloud, server, tmp_path):
     (tmp_path / "pipx.txt").write_text("pip\n")  # pipx installs its own copy
     cloud.publish_wheels(tmp_path / "pipx.txt", "3.13")

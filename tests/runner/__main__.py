@@ -77,8 +77,6 @@ def _plans(mode: str, jobs: str, suites: Iterable[str], runner: Runner) -> Itera
 
 def main(mode: str, jobs: str, install_wall: str, *suites: str) -> int:
     SELECTION.exit_if_invalid()
-    if unknown := [name for name in suites if name not in SELECTION.suites]:
-        sys.exit(f'unknown suite "{unknown[0]}": use one of {", ".join(SELECTION.suites)}')
     start = time.monotonic() - float(install_wall)
     # This process replaced the shell, and inherited the CPU time of its children.
     times = {"wall_seconds": float(install_wall), "cpu_seconds": sum(os.times()[:4])}

@@ -7,18 +7,31 @@ standard error, and prints the mode and the suites for deploy/test, or nothing i
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final
 
 from tests.runner.selection import SELECTION, Selection
 from tests.support.paths import ROOT
 
-_DEFAULT_BASES: Final = ("origin/main", "main", "HEAD")
+
+def find_main() -> str:
+    """Return the remote's main branch, so that commits on the local one count as changes."""
+    remote = _git("for-each-ref", "--format=%(refname:short)", "refs/remotes/*/main").split()
+    return "origin/main" if "origin/main" in remote else next(iter(remote), "main")
 
 
-def changed_files(base: str) -> list[str]:
-    """Return the files that differ from the base, committed or not. A move has both names."""
-    fork = _git("merge-base", "--end-of-options", base, "HEAD").strip()
-    tracked = _git("diff", "-z", "--name-only", "--no-renames", fork, "--")
+def find_fork(base: str) -> str:
+    """Return the commit at which HEAD left the base, or exit."""
+    try:
+        return _git("merge-base", "--end-of-options", base, "HEAD").strip()
+    except subprocess.CalledProcessError:
+        problem = f'cannot find a commit that "{base}" and HEAD have in common'
+    if _git("rev-parse", "--is-shallow-repository").strip() == "true":
+        problem += " in this shallow clone, which `git fetch --unshallow` completes"
+    sys.exit(f"{problem}: fetch {base}, or name another commit, as in --changed HEAD~3")
+
+
+def changed_files(commit: str) -> list[str]:
+    """Return the files that differ from a commit, committed or not. A move has both names."""
+    tracked = _git("diff", "-z", "--name-only", "--no-renames", "--relative", commit, "--")
     untracked = _git("ls-files", "-z", "--others", "--exclude-standard")
     return sorted(set(f"{tracked}{untracked}".split("\0")) - {""})
 
@@ -41,26 +54,16 @@ def _git(*arguments: str) -> str:
     ).stdout
 
 
-def _exists(commit: str) -> bool:
-    try:
-        _git("merge-base", "--end-of-options", commit, "HEAD")
-    except subprocess.CalledProcessError:
-        return False
-    return True
-
-
 def main(base: str) -> None:
     try:
         _git("rev-parse", "HEAD")
     except FileNotFoundError:
         sys.exit("--changed needs git: install it, or use --suite")
     except subprocess.CalledProcessError as error:
-        sys.exit(f"--changed needs a git clone, so use --suite instead:\n{error.stderr.rstrip()}")
+        sys.exit(f"git cannot read this directory, so use --suite:\n{error.stderr.rstrip()}")
     SELECTION.exit_if_invalid()
-    base = base or next(filter(_exists, _DEFAULT_BASES))
-    if not _exists(base):
-        sys.exit(f'"{base}" is not a commit of this history: name one such as main or HEAD~3')
-    if not (files := changed_files(base)):
+    base = base or find_main()
+    if not (files := changed_files(find_fork(base))):
         sys.stderr.write(f"No file has changed since {base}, so there is nothing to test.\n")
         return
     reasons = SELECTION.affected(files)

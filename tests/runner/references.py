@@ -10,12 +10,12 @@ _PROSE: Final = re.compile(r'\A"""[\s\S]*?"""|# .*')  # the docstring of a modul
 _FILE_NAME: Final = re.compile(r'"(\w[\w./-]{0,99})"')
 
 
-class Helpers:
+class References:
     """The references between the files of a directory of tests."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._references: dict[Path, set[Path]] = {}
+        self._direct: dict[Path, set[Path]] = {}
 
     def used_by(self, tests: Iterable[Path]) -> set[Path]:
         """Return the tests, and every file that they use directly or indirectly."""
@@ -23,9 +23,9 @@ class Helpers:
         while pending:
             if (path := pending.pop()) not in found:
                 found.add(path)
-                if path not in self._references:
-                    self._references[path] = set(filter(Path.is_file, self._candidates(path)))
-                pending += self._references[path]
+                if path not in self._direct:
+                    self._direct[path] = set(filter(Path.is_file, self._candidates(path)))
+                pending += self._direct[path]
         return found
 
     def _candidates(self, path: Path) -> Iterator[Path]:

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from tests.runner.helpers import Helpers
+from tests.runner.references import References
 from tests.support.paths import ROOT
 
 _OPEN_DIRECTORIES: Final = ("unit", "fuzz")  # Only their new files need no entry.
@@ -58,10 +58,10 @@ class Selection:
 
     def affected(self, changed: Sequence[str]) -> dict[str, list[str]]:
         """Return each suite that the changed files affect, with those files."""
-        root, helpers, reasons = self._directory.parent, Helpers(self._directory), {}
+        root, references, reasons = self._directory.parent, References(self._directory), {}
         for name, suite in self.suites.items():
             entries = (entry.partition("::")[0] for entry in (*suite.tests, *suite.repeats))
-            used = helpers.used_by(filter(Path.is_file, map(self._directory.joinpath, entries)))
+            used = references.used_by(filter(Path.is_file, map(self._directory.joinpath, entries)))
             if files := [path for path in changed if root / path in used or _selects(suite, path)]:
                 reasons[name] = files
         return reasons

@@ -175,8 +175,24 @@ def test_later_commits_of_the_base_are_no_changes(git, capsys):
 
 @pytest.mark.parametrize("base", ["typo", "--all", "tests/unit"])
 def test_unknown_commit_is_an_error(git, base):
-    with pytest.raises(SystemExit, match=f'"{base}" is not a commit'):
+    with pytest.raises(SystemExit, match=f'"{base}" and HEAD have in common: fetch'):
         changes.main(base)
+
+
+@pytest.mark.parametrize("flag", ["--single-branch", "--depth=1", "--no-single-branch --depth=1"])
+def test_clone_without_the_history_of_main_is_an_error(git, tmp_path, monkeypatch, flag):
+    git("clone", "--quiet", *flag.split(), tmp_path.as_uri(), "clone")
+    monkeypatch.setattr(changes, "ROOT", tmp_path / "clone")
+    with pytest.raises(SystemExit, match='main" and HEAD have in common') as error:
+        changes.main("")
+    assert ("--unshallow" in str(error.value)) == ("depth" in flag)
+
+
+def test_commits_on_main_are_changes_whatever_the_remote_is_called(git, tmp_path, monkeypatch):
+    git("clone", "--quiet", "--origin=upstream", "--branch=main", ".", "clone")
+    git("-C", "clone", "merge", "--quiet", "upstream/feature")
+    monkeypatch.setattr(changes, "ROOT", tmp_path / "clone")
+    assert "moved.py" in changes.changed_files(changes.find_fork(changes.find_main()))
 
 
 def test_larger_budget_needs_room(select):
