@@ -1,9 +1,12 @@
 """The selection, the stages and the summary of deploy/test."""
 
+import fnmatch
 import itertools
+import re
 import shutil
 import subprocess
 import sys
+import tomllib
 
 import pytest
 
@@ -12,6 +15,7 @@ from tests.runner import changes, plans, summary
 from tests.runner.__main__ import Runner
 from tests.runner.selection import SELECTION, Selection
 from tests.runner.stage import Stage
+from tests.support.paths import ROOT
 from tests.support.versions import build_cache
 
 TESTS = """
@@ -61,6 +65,18 @@ def test_every_test_is_in_one_list():
 def test_ci_runs_every_stage_that_is_listed():
     stages = [itertools.chain(*plan.lanes, plan.shared) for plan in plans.ci("1", [])]
     assert SELECTION.ci.keys() - {"root-only"} == {stage.name for stage in itertools.chain(*stages)}
+
+
+def test_mutation_testing_names_existing_files():
+    (tests,) = re.findall(r"(?ms)^tests=\(.*?^\)", (ROOT / "deploy/test-mutants").read_text())
+    script = f'{tests}; echo "${{tests[@]}}"'
+    words = subprocess.check_output(["bash", "-c", script], cwd=ROOT, text=True).split()
+    paths = [word.partition("::")[0] for word in words if not word.startswith("-")]
+    assert [] == [path for path in paths if not (ROOT / path).exists()]
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["mutmut"]
+    files = [path for name in settings["source_paths"] for path in (ROOT / name).rglob("*.py")]
+    names = [str(path.relative_to(ROOT)) for path in files]
+    assert [] == [rule for rule in settings["only_mutate"] if not fnmatch.filter(names, rule)]
 
 
 def test_no_two_suites_always_go_together():
