@@ -80,7 +80,8 @@ def test_directory_that_a_node_lacks_is_reported(net: Lan, cluster: Cluster, tmp
     cluster.ctl("service", "update", "--user=root", "web")
     wait(lambda: link.stat().st_uid == os.getuid(), "the new release")
     assert include(cluster, path, rules).returncode == 0
-    assert cluster.get("https://other.internal/a.css").text == "one"
+    # nginx starts its new workers 100 ms before it stops the old ones, which ask the service.
+    wait(lambda: cluster.get("https://other.internal/a.css").text == "one", "a new worker")
 
     with added_node(net, cluster):
         cluster.ctl("service", "update", "--constraint-add=node.hostname==node2", "web")
