@@ -142,8 +142,9 @@ def test_upgrade_confines_the_listeners_and_disables_only_their_logs(server, exp
 
 
 def test_boot_starts_every_program_without_the_forbidden_logs(cloud, server, expected):
-    server.check("rm -f /srv/blog/*.seen /srv/private/logs/*")
-    cloud.power_off(server)
+    cloud.power_off(server)  # The health check writes its file until then.
+    for path in (*server.tree.glob("srv/blog/*.seen"), *server.tree.glob("srv/private/logs/*")):
+        path.unlink()
     cloud.power_on(server)
     names = ("web", "check", "watch", "old", "old-watch")
     assert {name: seen(server, name) for name in names} == dict.fromkeys(names, expected)
