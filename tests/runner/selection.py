@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from tests.runner.references import References
+from tests.runner.used_files import References
 from tests.support.paths import ROOT
 
 _OPEN_DIRECTORIES: Final = ("unit", "fuzz")  # Only their new files need no entry.
