@@ -6,7 +6,7 @@ The desired state flows from the control API to the agents, and task status flow
                      ▲                                                                 │
                      └───────────── task status ◀── dispatcher (batched) ◀─────────────┘
 
-Components never call each other. They communicate by watching and updating the store. Every manager
-serves the API, but only the holder of the leader lease runs the components listed in
-`wiring.components.leader_components`.
+Components coordinate by watching and updating the store. The few direct calls between them are
+handlers that `wiring.servicers` passes in. Every manager serves the API, but only the holder of the
+leader lease runs the components listed in `wiring.components.leader_components`.
 """
