@@ -1,7 +1,8 @@
 """The unit of the budgets: the CPU time of a fixed computation on this machine.
 
 It is sampled throughout the run, because a shared machine's speed varies. It uses none of the
-project's code, so that a slower product cannot raise its own budget.
+project's code, so that a slower product cannot raise its own budget. The unit tests would not do
+as a reference, because they grow.
 """
 
 import ast

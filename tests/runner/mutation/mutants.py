@@ -1,4 +1,12 @@
-"""Mutants of the modules in `[tool.mutmut]`, and their installation in the running process."""
+"""Mutants of the modules in `[tool.mutmut]`, and their installation in the running process.
+
+mutmut changes operators, conditions, numbers and assigned values. This module also applies those
+changes to properties and module-level tables, and adds two kinds: `operand` drops one operand of
+`and` or `or`, and `row` drops one row of a table.
+
+Strings, log calls, scalar constants and call arguments are not mutated. Most changed arguments only
+raise `TypeError`, which would inflate the score.
+"""
 
 import ast
 import difflib

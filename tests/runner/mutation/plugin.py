@@ -1,7 +1,8 @@
 """A pytest plugin that runs the collected tests against a random sample of mutants.
 
 Tests are collected once. Each mutant runs in a forked process, with only the tests that reach its
-statement. See docs/development/mutation.md.
+statement, and stops at the first failure. mutmut's own runner has no sampling, and runs every test
+that calls the function. See docs/development/testing.md#mutation-testing.
 """
 
 import os
