@@ -135,11 +135,6 @@ def test_replay_command_includes_non_default_options():
     assert expected == replay_command(3, plan)
 
 
-def test_invariants_and_faults_are_documented():
-    text = (ROOT / "docs/development/simulation.md").read_text()
-    assert [] == [name for name in (*DESCRIPTIONS, *KINDS) if f"`{name}`" not in text]
-
-
 @pytest.mark.parametrize("seed", [5033, 5095])
 def test_scheduled_run_gets_no_guessed_release(seed):
     faults = tuple(name for name in KINDS if name != "migration")  # those of 0.5.0

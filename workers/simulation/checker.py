@@ -268,6 +268,7 @@ class Checker:
                 self._report_all(release_checks.check_new_task(self.cluster, task))
 
     def _check_exited(self, task: api.Task, action: str) -> None:
+        """Check that a finished task has no process. Rejected and orphaned tasks are exempt."""
         if task.status.state == api.TaskState.COMPLETE and task.id in self._interrupted:
             self.report_violation(
                 "shutdown", f"{describe_task(task)} was stopped by a node shutdown"

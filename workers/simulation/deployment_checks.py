@@ -165,6 +165,7 @@ class DeploymentChecker:
             yield "succeeded", f"{describe(deployment)}: {problem}"
 
     def _check_rollback(self, tx: ReadTx, deployment: Deployment, current: Services) -> Violations:
+        """Compare the stack with the checkpoint, except services that another client changed."""
         coverage.evaluate("rolled-back")
         problems, before, exempt = [], self._before[deployment.id], self._foreign[deployment.id]
         expected, release = self._releases[deployment.checkpoint.revision], _release(current)

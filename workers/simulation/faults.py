@@ -86,6 +86,7 @@ class Faults:
 
 
 async def node_crash(faults: Faults) -> None:
+    """Cut a host's power. It later returns with its disk intact."""
     host = faults.choose_host()
     faults.trace(f"fault: {host.name} loses power")
     host.lose_power()
@@ -113,6 +114,7 @@ async def isolated_crash(faults: Faults) -> None:
 
 
 async def agent_restart(faults: Faults) -> None:
+    """Kill an agent, which loses its unwritten state, or stop it. Its tasks keep running."""
     host = faults.choose_host()
     if faults.rng.random() < 0.5:  # noqa: PLR2004
         faults.trace(f"fault: the agent of {host.name} is killed")
@@ -126,6 +128,7 @@ async def agent_restart(faults: Faults) -> None:
 
 
 async def partition(faults: Faults) -> None:
+    """Disconnect a host. Its pending messages can arrive later."""
     host = faults.choose_host()
     faults.trace(f"fault: {host.name} is cut off")
     host.link.cut(up=True, down=True)
@@ -311,6 +314,7 @@ async def hung_path(faults: Faults) -> None:
 
 
 async def bad_supervisord(faults: Faults) -> None:
+    """Restart supervisord, which loses its programs, or make its calls slow, fail or hang."""
     host = faults.choose_host()
     if faults.rng.random() < 0.3:  # noqa: PLR2004
         faults.trace(f"fault: the supervisord of {host.name} restarts")
@@ -320,6 +324,7 @@ async def bad_supervisord(faults: Faults) -> None:
 
 
 async def bad_kernel(faults: Faults) -> None:
+    """Make `ip` and `nft` slow, fail or hang, sometimes after flushing all rules."""
     host = faults.choose_host()
     if faults.rng.random() < 0.3:  # noqa: PLR2004
         faults.trace(f"fault: the rules of {host.name} are flushed")
@@ -385,6 +390,7 @@ async def deployments(faults: Faults) -> None:
 
 
 async def data(faults: Faults) -> None:
+    """Operate services with data. A restore undoes commits, so it exempts most invariants."""
     for _ in range(faults.rng.randint(5, 12)):
         await faults.data.act()
 

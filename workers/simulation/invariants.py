@@ -121,7 +121,11 @@ Violations = Iterator[tuple[str, str]]
 
 
 def check_task_change(cluster: ClusterModel, new: api.Task, old: api.Task) -> Violations:
-    """Check an update to a task."""
+    """Check an update to a task.
+
+    A run at boot without a manager, or the late result of a migration, may replace one final state
+    with another.
+    """
     coverage.evaluate("forward", "same-task")
     is_boot_result = TaskLabel.AWAITS_BOOT.read(old) and tasks.is_terminal(new)
     is_late_result = TaskCondition.OUTCOME_UNKNOWN.holds(old.status) and tasks.is_terminal(new)
@@ -271,6 +275,7 @@ def check_start(cluster: ClusterModel, task: api.Task, now: float, since: float)
 
 
 def _check_slot(cluster: ClusterModel, task: api.Task) -> Violations:
+    """Check for a second active task. Prepared replacements and other job iterations are exempt."""
     others = [
         other
         for other in cluster.slot_peers(task)
