@@ -3,6 +3,9 @@
 grpcio's polling thread queues events and writes one byte to a socket pair for each. Its reader
 callback consumes only one byte and one event, so every step of every call waits for a full loop
 iteration. On a busy loop with a thousand nodes, this delays calls by ten seconds.
+
+grpcio's own threads also cause most wake-ups of an idle agent. Avoiding those would require a
+second gRPC client.
 """
 
 import asyncio

@@ -19,6 +19,7 @@ that in two ways if it cannot decode the response's body:
 
 The relay opens a connection for each request. A program may close an idle connection at any time,
 and a request that is lost in this way cannot be distinguished from one that crashed the program.
+Reusing connections would save CPU time, but fails requests to Uvicorn and uWSGI.
 """
 
 from collections.abc import Sequence

@@ -26,7 +26,10 @@ class NodeClient:
             return decode(DataDirectory, await call.response())
 
     async def copy(self, move: DataMove, request: DataCall, count: Callable[[int], None]) -> None:
-        """Pass the stream of a SEND request to the target, and wait until it has verified it."""
+        """Pass the stream of a SEND request to the target, and wait until it has verified it.
+
+        Passing it through the leader costs CPU time, but needs no connections between workers.
+        """
         receive = DataCall(action=DataCall.RECEIVE, replica=request.replica, stamp=request.stamp)
         async with (
             self._open(move.target.node_id, receive) as target,

@@ -2,6 +2,9 @@
 
 A replacement is created immediately in desired state READY. It is scheduled and prepared while it
 waits for the restart delay to pass and for the previous task to stop.
+
+In an update, the old task is stopped only after the new one is prepared. The opposite order would
+be slightly faster, but a missing file would then take a working program down.
 """
 
 from collections import defaultdict
