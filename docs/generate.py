@@ -27,7 +27,6 @@ from swarmd.store import Store
 from swarmd.store.memory import MemoryBackend
 from swarmd.store.quota import QuotaUsage
 from workers.common.metrics import task_metrics
-from workers.manager.orchestrators import versions
 from workers.manager.reports.monitoring.metrics import ServiceCounters, StoreCollector
 from workers.simulation.__main__ import main as simulation
 
@@ -61,7 +60,8 @@ def contexts(
     )
     yield ctx
     if isinstance(command, click.Group):
-        for child_name in command.list_commands(ctx):
+        # Only developers need the simulation, so it comes last.
+        for child_name in sorted(command.list_commands(ctx), key=lambda name: name == chaos.name):
             child = command.get_command(ctx, child_name)
             if child and not child.hidden:
                 yield from contexts(child, child_name, ctx)
@@ -147,8 +147,8 @@ def _metrics() -> Iterator[str]:
     yield _table(["Metric", "Type", "Labels", "Description"], sorted(rows))
 
 
-def _replicas() -> Iterator[str]:
-    yield "## States"
+def _states() -> Iterator[str]:
+    yield "## All states"
     tables = state.RULES, summary.RULES
     rows = (
         [
@@ -161,18 +161,13 @@ def _replicas() -> Iterator[str]:
         for name in state.State
     )
     yield _table(["State", "A replica", "Also a service"], rows)
-    yield "## Releases"
-    yield _table(
-        ["Case", "Release of a new task"],
-        ([rule.description, rule.source.description] for rule in versions.RULES),
-    )
     yield "## Overlap"
     titles = {
         overlap.Occasion.PREPARE: "The new task is prepared",
         overlap.Occasion.START_FIRST: "`start-first`",
-        overlap.Occasion.BY_DEFAULT: "[`start-first` by default](https.md#update-order)",
-        overlap.Occasion.HUNG: "[A hung task](health-checks.md#hung-tasks)",
-        overlap.Occasion.CHILDREN: "[Children](host-processes.md#if-the-main-process-exits)",
+        overlap.Occasion.BY_DEFAULT: "`start-first` by default, with a domain",
+        overlap.Occasion.HUNG: "A hung task is still stopping",
+        overlap.Occasion.CHILDREN: "The children of a task are still stopping",
     }
     rows = (
         [title, "<br>".join(rule.description for rule in overlap.RULES if occasion in rule.forbids)]
@@ -184,8 +179,8 @@ def _replicas() -> Iterator[str]:
 GENERATORS: Final[dict[str, Callable[[], Iterator[str]]]] = {
     "configuration.md": _configuration,
     "metrics.md": _metrics,
-    "replicas.md": _replicas,
     "service-options.md": _service_options,
+    "states.md": _states,
     "swarmctl.md": lambda: _commands(swarmctl, "swarmctl"),
     "swarmd.md": lambda: _commands(swarmd, "swarmd"),
 }

@@ -32,7 +32,7 @@ def missing_requirement() -> str:
 
 
 @click.command()
-@click.argument("file", type=Path, default=_DOCS / "operations/dashboard.png")
+@click.argument("file", type=Path, default=_DOCS / "server/dashboard.png")
 def main(file: Path) -> None:
     """Deploy the one-server example and save a screenshot of its dashboard."""
     if reason := missing_requirement():

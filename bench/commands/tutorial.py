@@ -25,7 +25,7 @@ from tests.support.manual.doc_page import DocPage, Operator
 from tests.support.network.networks import Host, lan
 from tests.support.nodes.cluster import wait
 
-_PAGE = DocPage("getting-started/tutorial.md", "operations/nodes.md")
+_PAGE = DocPage("cluster/tutorial.md", "cluster/nodes.md")
 _DEPLOY = "swarmd deploy"
 _CLIENT = """
 import http.client, itertools, json, select, socket, ssl, sys

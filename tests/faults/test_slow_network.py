@@ -13,7 +13,7 @@ pytestmark = [
     pytest.mark.timeout(300),
 ]
 
-# The settings that docs/operations/high-availability.md recommends for slow networks.
+# The settings that docs/cluster/failures.md recommends for slow networks.
 _TICKS = ("--heartbeat-tick=0.5", "--election-tick=5")
 _DELAY_SECONDS = 0.2
 _LOSS = 0.05

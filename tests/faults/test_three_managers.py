@@ -1,4 +1,4 @@
-"""Run the commands in docs/operations/high-availability.md on three hosts.
+"""Run the commands in docs/cluster/failures.md on three hosts.
 
 The hosts are network namespaces, which requires root. They are killed, suspended or partitioned one
 at a time while clients modify services and configs, and the call history is checked for
@@ -39,12 +39,12 @@ from tests.support.network.networks import Lan, lan
 from tests.support.nodes.cluster import wait
 
 PAGE = DocPage(
-    "operations/high-availability.md",
-    "operations/upgrading.md",
-    "operations/security.md",
-    "operations/root-ca.md",
+    "cluster/failures.md", "cluster/maintenance.md", "cluster/certificates.md", "server/upgrade.md"
 )
 TESTED_ELSEWHERE = {
+    "swarmctl cluster resume",
+    "swarmctl cluster update",
+    "swarmctl cluster update --heartbeatperiod 10s",
     "swarmctl node inspect",
     "swarmctl node retire NODE",
     *PAGE.blocks("Add managers")[0].splitlines(),

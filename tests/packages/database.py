@@ -26,14 +26,15 @@ from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.usefixtures("stop_after_a_failure")
 
-POSTGRESQL = (ROOT / "docs/workloads/postgresql.md").read_text()
-RECOVERY = (ROOT / "docs/operations/disaster-recovery.md").read_text()
+DATA = (ROOT / "docs/server/data.md").read_text()
+PLACEMENT = (ROOT / "docs/cluster/placement.md").read_text()
+RECOVERY = (ROOT / "docs/features/backup.md").read_text()
 EXAMPLE = (ROOT / "docs/examples/web-app/README.md").read_text()
 PREPARE, RESTIC_ENV, CREATE_SECRETS = blocks("Prepare the server", EXAMPLE)
 FIRST_DEPLOYMENT, FIRST_ORDER = blocks("Deploy\n", EXAMPLE)
 DEPLOY = FIRST_DEPLOYMENT.partition("\n")[2]
 *INSTALL, ENABLE, START = blocks("Install on a server", README)[0].splitlines()
-NODES = (ROOT / "docs/operations/nodes.md").read_text()
+NODES = (ROOT / "docs/cluster/nodes.md").read_text()
 MIGRATION = "pgrep -f 'alembi[c] upgrade'"
 
 
@@ -102,7 +103,7 @@ def test_first_release(cloud, servers):
     servers[0].check(CREATE_SECRETS + FIRST_DEPLOYMENT + FIRST_ORDER)
     servers[0].check(f"sed -i 's/replicas: 2/replicas: 3/' ~/shop/compose.yml; {DEPLOY}")
     shutil.copy(servers[0].tree / "root/ca.crt", cloud.client.tree)
-    (query,) = blocks("Run SQL", POSTGRESQL)
+    (query,) = blocks("Run PostgreSQL", DATA)
     assert "1" in servers[0].check(query).splitlines()[2]
     cloud.client.check(f"""
         for id in $(seq 9000); do
@@ -154,7 +155,7 @@ def test_drain_of_the_database_host(cloud, servers):
 
 
 def test_move_to_a_host_with_other_user_ids(cloud, servers):
-    (move,) = blocks("Run on several nodes", POSTGRESQL)
+    (move,) = blocks("Move a replica", PLACEMENT)
     (source,) = placement(servers[0], "shop_db")
     target = next(server for server in reversed(servers) if server.tree.name != source)
 
@@ -197,7 +198,7 @@ def test_recovery_on_new_hosts(cloud, servers, installed):
 
     servers[:] = add_servers(cloud, installed)
     (servers[0].tree / "root/restic.env").write_text(RESTIC_ENV)
-    (recover,) = blocks("Recover the cluster", RECOVERY)
+    (recover,) = blocks("Recover from the scheduled backups", RECOVERY)
     assert "shop_db.1 waits for its data" in servers[0].check(recover)
     servers[0].check("swarmctl service run --detach shop_backup")  # as after a missed run
     for commands in blocks("Recover the data", RECOVERY):

@@ -10,7 +10,7 @@ from tests.support.manual.doc_page import DocPage
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.timeout(1800)
-GUIDE = DocPage("getting-started/installation.md")
+GUIDE = DocPage("server/install.md")
 INSTALL_PACKAGE, START = GUIDE.blocks("Install on a server")
 INSTALL_BUNDLE, INSTALL_CLONE = GUIDE.blocks("Install without the package")
 REMOVE_PACKAGE, REMOVE = GUIDE.blocks("Uninstall")
@@ -53,6 +53,18 @@ def check_start_and_removal(cloud, server, remove):
     server.check(remove)
     assert server.run("command -v swarmd || pgrep -fx 'sleep 1d'") == (1, "")
     server.check("ls /var/lib/swarmd/certificates; grep -r precious /var/lib/swarmd-apps")
+
+
+def test_port_is_closed_without_a_restart_of_the_programs(cloud, server):
+    (close,) = GUIDE.blocks("Close port 4242")
+    connect = "timeout 20 bash -c ': </dev/tcp/10.0.0.1/4242'"
+    server.check(f"cd /root; {INSTALL_PACKAGE}{START}")
+    server.start_service()
+    pid = server.task_pid()
+    cloud.client.check(connect)
+    server.check(close)
+    assert "Connection refused" in cloud.client.run(connect)[1]
+    assert server.task_pid() == pid
 
 
 def test_package(cloud, server):

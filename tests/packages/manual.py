@@ -5,7 +5,7 @@ from tests.support.paths import ROOT
 
 ADDRESSES = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 README = (ROOT / "README.md").read_text()
-TUTORIAL = (ROOT / "docs/getting-started/tutorial.md").read_text()
+TUTORIAL = (ROOT / "docs/cluster/tutorial.md").read_text()
 NEVER = "0 0 29 2 *"
 # Tests trigger the jobs themselves, and a job refuses a second run during a scheduled one.
 POSTPONE_JOBS = (

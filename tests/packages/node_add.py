@@ -13,8 +13,8 @@ from tests.support.manual.doc_page import DocPage
 
 pytestmark = pytest.mark.usefixtures("stop_after_a_failure")
 
-(ADD_WORKER,) = DocPage("operations/nodes.md").blocks("Add a node")
-(ADD_MANAGERS,) = DocPage("operations/high-availability.md").blocks("Add managers")
+(ADD_WORKER,) = DocPage("cluster/nodes.md").blocks("Add a node")
+(ADD_MANAGERS,) = DocPage("cluster/failures.md").blocks("Add managers")
 ADD_SECOND, ADD_THIRD = (f"cd /srv/dist; {line}" for line in ADD_MANAGERS.splitlines())
 ADD_AS_ADMIN = "swarmctl node add ssh://admin@10.0.0.3"
 SNAPSHOT = "cat /var/log/dpkg.log; ls /opt/swarmd/releases; pgrep -f 'swarmd ru[n]'; ls /var/tmp"

@@ -6,19 +6,18 @@ import re
 from tests.packages.manual import HAS_THREE_MANAGERS
 from tests.support.manual.doc_page import DocPage
 
-UPGRADING = DocPage("operations/upgrading.md")
-MAINTENANCE = DocPage("operations/maintenance.md")
-ROLLS = DocPage("reference/rolls.md")
-BACKUP = DocPage("operations/backup.md")
+UPGRADING = DocPage("server/upgrade.md")
+MAINTENANCE = DocPage("cluster/maintenance.md")
+BACKUP = DocPage("features/backup.md")
 PACKAGE = "./swarmd_VERSION_ARCH.deb"
 """The placeholder for the package's file."""
-LIST_NODES, UPGRADE_NODE = ROLLS.blocks("Upgrade by hand")
+LIST_NODES, UPGRADE_NODE = MAINTENANCE.blocks("Upgrade by hand")
 
 
 def reboot_node(cloud, server, manager, *, has_pinned_replica=False, unlisted=None):
     """Reboot one of three managers. The context `unlisted` removes it from the load balancer."""
     list_nodes, plan, drain, activate = (
-        block.replace("node1", server.tree.name) for block in ROLLS.blocks("Reboot by hand")
+        block.replace("node1", server.tree.name) for block in MAINTENANCE.blocks("Reboot by hand")
     )
     assert len(re.findall("Ready.*(Leader|Reachable)", manager.check(list_nodes))) == 3
     if has_pinned_replica:

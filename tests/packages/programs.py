@@ -11,7 +11,7 @@ from tests.support.manual.doc_page import DocPage
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.timeout(1800)
-GUIDE = DocPage("migration/from-supervisord.md")
+GUIDE = DocPage("server/from-supervisord.md")
 FILES = {
     "etc/supervisor/conf.d/shop.conf": """
 [program:prepare]

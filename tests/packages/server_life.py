@@ -14,7 +14,7 @@ from tests.support.manual.doc_page import DocPage
 
 pytestmark = pytest.mark.usefixtures("stop_after_a_failure")
 
-NODES, EXAMPLE = DocPage("operations/nodes.md"), DocPage("examples/php-site/README.md")
+NODES, EXAMPLE = DocPage("cluster/nodes.md"), DocPage("examples/php-site/README.md")
 (RETIRE,) = NODES.blocks("Retire a server")
 (REPLACE,) = NODES.blocks("Replace a dead server")
 PREPARE, ENABLE = EXAMPLE.blocks("Prepare the server")

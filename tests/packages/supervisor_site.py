@@ -2,7 +2,7 @@
 
 from tests.support.manual.doc_page import DocPage
 
-GUIDE = DocPage("migration/from-supervisord.md")
+GUIDE = DocPage("server/from-supervisord.md")
 MOVE, DAILY = GUIDE.blocks("Replace supervisord")
 PROGRAM = """
 name=$SUPERVISOR_PROCESS_NAME

@@ -47,7 +47,7 @@ def servers(cloud):
     first = cloud.add_server("node1", ADDRESSES[0])
     (commands,) = blocks("Install on a server", README)
     *install, enable, start = commands.splitlines()
-    (prerequisites,) = blocks("# Tutorial")
+    (prerequisites,) = blocks("Before you start")
     first.check("\n".join(["cd /srv/dist", *install, prerequisites, INSTALL_SSH]))
     second, third = (cloud.add_server(f"node{n}", ADDRESSES[n - 1], first.tree) for n in (2, 3))
     for server in (first, second):  # step 5 covers hosts with and without a cluster

@@ -18,7 +18,6 @@ from tests.packages.procedures import (
     LIST_NODES,
     MAINTENANCE,
     PACKAGE,
-    ROLLS,
     UPGRADE_NODE,
     UPGRADING,
     create_backups,
@@ -138,7 +137,7 @@ def switch_version(cloud, servers, commands, version):
 
 
 def test_old_version_runs_its_tutorial_with_a_role(cloud, servers, node1, old_source):
-    tutorial = (old_source / "docs/getting-started/tutorial.md").read_text()
+    tutorial = (old_source / "docs/KEEP").read_text()
     create_web, _ = code_blocks(tutorial, "2.")
     save_token, join, scale = code_blocks(tutorial, "5.")
     create_project, code, stack, deploy = code_blocks(tutorial, "6.")
@@ -169,7 +168,7 @@ def test_upgrade_restarts_no_task(cloud, servers, node1):
 
 
 def test_rollback_restarts_no_task(cloud, servers):
-    install, switch_back = ROLLS.blocks("Roll back by hand")
+    install, switch_back = UPGRADING.blocks("Go back")
     switch_version(cloud, servers, install.replace(PACKAGE, OLD_PACKAGE), OLD_VERSION)
     switch_version(cloud, servers, f"cd /usr/lib/swarmd; {switch_back}", __version__)
 
@@ -218,7 +217,7 @@ def test_store_is_consistent(node1):
 
 
 def test_backup_restores_the_stack_and_the_role(cloud, servers, node1):
-    (restore,) = BACKUP.blocks("Restore a cluster")
+    (restore,) = BACKUP.blocks("Restore the state")
     key = create_backups(node1)
     while len(servers) > 1:
         cloud.destroy(servers.pop())

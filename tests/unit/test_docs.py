@@ -16,6 +16,8 @@ from tests.support.paths import ROOT
 
 INDEX = ROOT / "docs/README.md"
 PAGES = sorted(ROOT.glob("docs/*/**/*.md"))
+# The stability page names every feature.
+SERVER_PAGES = [page for page in PAGES if page.parent.name == "server" and page.stem != "stability"]
 
 
 def prose(page: Path) -> str:
@@ -73,11 +75,11 @@ def test_commands_and_flags_exist():
     assert invalid == []
 
 
-def test_guides_leave_versions_to_the_upgrade_page():
-    guides = ("getting-started", "workloads", "operations", "migration")
-    pages = [page for page in PAGES if page.parent.name in guides]
+def test_guides_leave_versions_to_the_upgrade_notes():
+    pages = [page for page in PAGES if page.parent.name in ("server", "features", "cluster")]
     version = re.compile(r"(?<![\d.])0\.\d+\.0(?![\d./])")
-    assert [page.name for page in pages if version.search(prose(page))] == ["upgrading.md"]
+    assert pages
+    assert [page.name for page in pages if version.search(prose(page))] == []
 
 
 def test_each_security_promise_names_existing_tests():
@@ -110,7 +112,13 @@ def test_command_reference_includes_simulation_flags_and_aliases():
 
 
 def test_first_pages_need_only_swarmd_and_no_cluster_terms():
-    guide = (ROOT / "docs/getting-started/one-server.md").read_text()
-    guide = guide.partition("## From one server to three")[0]
+    guide = (ROOT / "docs/server/first-steps.md").read_text()
     example = (ROOT / "README.md").read_text().partition("![")[0]
     assert re.findall(r"(?i)\b(?:swarmctl|task|slot|node)", guide + example) == []
+
+
+@pytest.mark.parametrize("page", SERVER_PAGES, ids=lambda page: page.name)
+def test_page_for_one_server_needs_no_cluster_terms(page: Path):
+    text = re.sub(r"`[^`]*`|\]\([^)]*\)", "", prose(page))
+    terms = r"(?i)(?<!ansible )\b(cluster|leader|manager|node|quorum|slot|task)s?\b"
+    assert re.findall(terms, text) == []

@@ -14,26 +14,26 @@ from tests.support.manual.doc_page import DocPage, code_blocks
 from tests.support.paths import ROOT
 
 SUITES = {
-    "getting-started/installation.md": ["installation"],
-    "getting-started/tutorial.md": ["tutorial"],
-    "migration/from-supervisord.md": ["programs", "supervisor_package", "supervisor_site"],
-    "operations/backup.md": ["procedures", "upgrade"],
-    "operations/maintenance.md": ["rolls/reboots", "upgrade"],
-    "operations/upgrading.md": ["rolls/steps", "upgrade"],
-    "reference/rolls.md": ["procedures", "upgrade"],
+    "cluster/maintenance.md": ["procedures", "rolls/reboots", "rolls/steps", "upgrade"],
+    "cluster/tutorial.md": ["examples/growth", "tutorial"],
+    "features/backup.md": ["database", "procedures", "upgrade"],
+    "server/from-supervisord.md": ["programs", "supervisor_package", "supervisor_site"],
+    "server/install.md": ["installation"],
+    "server/upgrade.md": ["examples/pages", "upgrade"],
 }
 
 
 @pytest.mark.parametrize("page", SUITES)
 def test_every_section_with_code_is_executed(page: str):
     source = "".join((ROOT / f"tests/packages/{name}.py").read_text() for name in SUITES[page])
-    headings = tuple(re.findall(r'blocks\("([^"]+)"\)', source))
+    names = re.findall(r'blocks\("([^"]+)"', source)
+    headings = tuple(name.replace(r"\n", "\n") for name in names)
     sections = filter(code_blocks, DocPage(page).text.split("\n## "))
     assert [text.splitlines()[0] for text in sections if not text.startswith(headings)] == []
 
 
 @pytest.mark.skipif(not shutil.which("apt-get"), reason="not installed: apt-get")
-@pytest.mark.parametrize("page", ["operations/maintenance.md", "reference/swarmctl.md"])
+@pytest.mark.parametrize("page", ["cluster/maintenance.md", "reference/swarmctl.md"])
 def test_patch_command_installs_a_new_kernel(page: str, tmp_path: Path):
     package = "Package: {}\nVersion: {}\nArchitecture: all\nFilename: x\nSize: 1\n{}\n\n".format
     (tmp_path / "status").write_text(package("kernel", 1, "Status: install ok installed"))

@@ -15,8 +15,8 @@ PROBES_SECONDS = 240
 
 
 def _documented_differences() -> list[str]:
-    """Return the probes listed in docs/reference/compatibility.md."""
-    text = (ROOT / "docs/reference/compatibility.md").read_text()
+    """Return the probes listed in docs/reference/docker.md."""
+    text = (ROOT / "docs/reference/docker.md").read_text()
     return sorted(re.findall(r"^\| `([a-z-]+\.\w+)` \|", text, re.MULTILINE))
 
 

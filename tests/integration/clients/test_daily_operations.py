@@ -1,8 +1,7 @@
-"""Run every command in docs/operations/daily.md on two nodes, with nginx and Redis."""
+"""Run the daily commands of the manual on two nodes, with nginx and Redis."""
 
 import json
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -14,14 +13,21 @@ from typing import Any
 import pytest
 
 from swarmd import api
+from tests.support.manual.doc_page import DocPage
 from tests.support.network.networks import NetNode, lan
 from tests.support.nodes.cluster import wait
-from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.timeout(600)
 SECONDS = 120
-PAGE = (ROOT / "docs/operations/daily.md").read_text()
-COMMANDS = "".join(re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)).splitlines()
+PAGE = DocPage("server/commands.md")
+COMMANDS = [
+    *(
+        line
+        for heading in ("Check the programs", "Stop and start", "Restart", "Send a", "Reload a")
+        for line in "".join(PAGE.blocks(heading)).splitlines()
+    ),
+    *DocPage("server/exits.md").blocks("Restart at a memory threshold")[0].splitlines(),
+]
 NGINX_CONF = """
 daemon off;
 pid nginx.pid;

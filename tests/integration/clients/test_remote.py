@@ -106,7 +106,7 @@ def write_tutorial_project(laptop: Laptop) -> None:
         pytest.skip("requires nginx, redis-server and python3-{flask,gunicorn,redis,venv}")
     if obstacle := find_obstacle():
         pytest.skip(f"requires a kernel with sandboxes: {obstacle.cause}")
-    page = DocPage("getting-started/tutorial.md").text
+    page = DocPage("cluster/tutorial.md").text
     laptop.run("sh", "-ec", re.findall(r"```sh\n(mkdir -p shop/app.*?)```", page, re.DOTALL)[0])
     for name, text in re.findall(r"Save this as `(.*?)`:\n\n```\w+\n(.*?)```", page, re.DOTALL):
         offline = text.replace("-m venv", "-m venv --system-site-packages")
@@ -312,7 +312,7 @@ def test_docker_cli_reaches_the_cluster(site: Site):
     assert "node3" in laptop.run(f"DOCKER_HOST={site.first.url(site.ci)}", *nodes).stdout
     url = site.first.url(site.admin)
     step = "swarmctl context --create swarmd && docker context use swarmd"
-    assert step in DocPage("operations/remote-access.md").text
+    assert step in DocPage("features/docker-clients.md").text
     laptop.run("ssh", url, step)
     assert "counter" in laptop.run(f"DOCKER_HOST={url}", "docker", "service", "ls").stdout
 

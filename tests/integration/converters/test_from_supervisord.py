@@ -1,4 +1,4 @@
-"""Run the commands of docs/migration/from-supervisord.md."""
+"""Run the commands of docs/server/from-supervisord.md."""
 
 import os
 import subprocess
@@ -10,7 +10,7 @@ from tests.support.manual.doc_page import DocPage
 from tests.support.nodes.cluster import RealNode
 
 pytestmark = pytest.mark.timeout(300)
-GUIDE = DocPage("migration/from-supervisord.md")
+GUIDE = DocPage("server/from-supervisord.md")
 
 
 def run(site, script):

@@ -26,7 +26,7 @@ from tests.support.nodes.cluster import RealNode, wait
 from tests.support.nodes.sandbox import visible_directory
 from tests.support.nodes.unix_users import NAMES, User, open_to_users
 
-PAGE = DocPage("workloads/sqlite.md")
+PAGE = DocPage("server/data.md")
 
 
 class Shop:
@@ -34,7 +34,7 @@ class Shop:
 
     def __init__(self, node, path):
         self.node, self.path, self.client = node, path, Client(port := free_port())
-        (settings,), (stack, self.commands) = PAGE.blocks("Configure"), PAGE.blocks("Deploy")
+        settings, stack, self.commands = PAGE.blocks("Run SQLite")
         write_app(path / "app", settings)
         stack = stack.replace("8000", str(port)).replace("python3", str(PYTHON))
         stack = stack.replace("schedule:", f"writable_path: {path}/repo, schedule:")
@@ -55,8 +55,8 @@ class Shop:
         )
 
     def restore(self, host):
-        create, load = PAGE.blocks("Restore")
-        self.run(create.replace("NODE", host) + load)
+        create, load = PAGE.blocks("Restore SQLite")
+        self.run(create.replace("$(hostname)", host) + load)
 
     def wait_error(self, text):
         wait_error(self.node, "shop_site", text)
@@ -141,7 +141,7 @@ def return_after_removal(one, two, shop):
 
 
 def test_deleting_the_last_upload_is_no_loss(one):
-    (stack,) = (text for text in DocPage("workloads/data.md").blocks("Data") if "UPLOADS" in text)
+    (stack,) = (text for text in PAGE.blocks("Data") if "UPLOADS" in text)
     program = """sh -c 'echo photo >"$$UPLOADS/photo"; exec sleep 1000'"""
     (file := one.root / "compose.yml").write_text(stack.replace("/srv/shop/run", program))
     ctl(one, "stack", "deploy", "-c", str(file), "site")

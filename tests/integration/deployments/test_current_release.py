@@ -22,7 +22,7 @@ from tests.support.paths import ROOT
 
 FAST = ("--update-monitor=100ms", "--rollback-monitor=100ms", "--restart-delay=100ms")
 HEALTH = ("--health-cmd=test -e healthy", "--health-interval=100ms", "--health-retries=3")
-REFERENCE = (ROOT / "docs/reference/artifacts.md").read_text()
+GUIDE = (ROOT / "docs/features/sockets.md").read_text()
 needs_root = pytest.mark.skipif(os.getuid() != 0, reason="requires root")
 
 
@@ -89,7 +89,7 @@ def nginx(site: Site, group: str) -> Iterator:
     """Run nginx with the manual's configuration, and yield a function that requests a path."""
     if not shutil.which("nginx"):
         pytest.skip("not installed: nginx")
-    location = re.findall(r"```nginx\n(.*?)```", REFERENCE, re.DOTALL)[0]
+    location = re.findall(r"```nginx\n(.*?)```", GUIDE, re.DOTALL)[-1]
     location = location.replace("/var/lib/swarmd-apps/current/shop_web", str(site.link))
     port, config = free_port(), site.node.root / "nginx.conf"
     config.write_text(
@@ -159,7 +159,7 @@ def test_nginx_serves_only_releases_that_work_without_a_gap(site):
 
 @needs_root
 def test_setup_command_can_publish_only_the_static_files(site):
-    setup = "--artifact-setup=" + re.findall("chmod -R o=.*", REFERENCE)[0]
+    setup = "--artifact-setup=" + re.findall("chmod -R o=.*", GUIDE)[0]
     flags = ("--user=nobody", setup, site.artifact("one"))
     site.service("create", "--name=web", *FAST, *flags, "host", "sleep", "10000")
     site.wait_version("one")

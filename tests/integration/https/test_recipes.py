@@ -52,7 +52,7 @@ def deploy(cluster: Cluster, directory: Path, stack: str) -> None:
 
 
 def test_static_files(net: Lan, cluster: Cluster, tmp_path: Path):
-    stack, config = DocPage("workloads/deploy.md").blocks("Serve static files")
+    stack, config = DocPage("features/https.md").blocks("Serve static files")
     (static := tmp_path / "app/static").mkdir(parents=True)
     (tmp_path / "app/static.conf").write_text(config)
     (static / "site.css").write_text("one")

@@ -23,13 +23,13 @@ import pytest
 
 from tests.integration.https.sites import include, nginx_directory, nginx_master, send, single_node
 from tests.support.apps.system_python import PYTHON, require_modules
+from tests.support.manual.doc_page import DocPage
 from tests.support.network.networks import lan
 from tests.support.nodes.cluster import wait
-from tests.support.paths import ROOT
 from workers.agent.networks.proxy import files
 
 URL = "https://shop.internal"
-GUIDE = ROOT / "docs/workloads/https.md"
+GUIDE = DocPage("features/https.md")
 APPLICATION = r"""
 import http.server, json, os, sys, threading
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -189,8 +189,7 @@ def output(command):
 
 
 def example(word):
-    blocks = re.findall(r"```nginx\n(.*?)```", GUIDE.read_text(), re.DOTALL)
-    return next(block for block in blocks if word in block)
+    return next(block for block in GUIDE.blocks("Add nginx directives") if word in block)
 
 
 def test_requests_are_spread_over_new_connections(cluster):

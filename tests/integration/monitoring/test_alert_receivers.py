@@ -143,7 +143,7 @@ def test_crash_loop_survives_a_restart_of_alertmanager_and_is_resolved(node, ale
 @needs("curl")
 @needs("jq")
 def test_documented_command_sends_another_body_and_shows_a_refusal(node, tmp_path):
-    page = (ROOT / "docs/operations/alerts.md").read_text()
+    page = (ROOT / "docs/server/monitoring.md").read_text()
     (command,) = re.findall(r"--alert-command '(jq .*?)'\n", page, re.DOTALL)
     (config,) = re.findall(r"```ini\n(.*?)```", page, re.DOTALL)
     with webhook() as receiver:

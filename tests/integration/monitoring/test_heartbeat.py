@@ -67,7 +67,7 @@ def monitor() -> Monitor:
 @pytest.fixture
 def node(monitor: Monitor) -> Iterator[RealNode]:
     """Run a node with the job, as for a personal node. The tests start each run themselves."""
-    (block,) = DocPage("operations/alerts.md").blocks("Notice a dead server")
+    (block,) = DocPage("server/monitoring.md").blocks("Notice a dead server")
     block = block.replace("https://monitor.example.com", f"http://127.0.0.1:{monitor.port}")
     _sudo, _swarmctl, *args = shlex.split(block.replace("\\\n", ""))
     with RealNode("--engine-addr=supervisor://") as node:

@@ -25,7 +25,7 @@ pytestmark = [
         os.getuid() != 0 or not shutil.which("dnsmasq"), reason="requires root and dnsmasq"
     ),
 ]
-GUIDE = (ROOT / "docs/reference/converters.md").read_text().partition("## Differences")[2]
+GUIDE = (ROOT / "docs/reference/supervisord.md").read_text().partition("## Differences")[2]
 HEADER = """
 [supervisord]
 directory=/

@@ -36,7 +36,7 @@ KNOWN_DIFFERENCES = {
     "service create, body not JSON": "message",
     "logs without a stream": "status 400",
 }
-"""Intended differences by call name. See docs/reference/compatibility.md."""
+"""Intended differences by call name. See docs/reference/docker.md."""
 
 
 @pytest.fixture(scope="module")

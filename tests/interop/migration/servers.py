@@ -72,7 +72,7 @@ class Guide:
 
     def __init__(self, manager: Server, *workers: Server) -> None:
         self.manager, self.workers = manager, workers
-        self._sections = DocPage("migration/from-docker-swarm.md").text.split("\n## ")
+        self._sections = DocPage("cluster/from-docker-swarm.md").text.split("\n## ")
 
     def run(
         self, on: Server, step: int, block: int, host: Server | None = None, **values: str

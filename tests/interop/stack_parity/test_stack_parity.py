@@ -1,6 +1,6 @@
 """The containers of one stack see the same things in a Docker swarm and in swarmd.
 
-Each difference that a test allows is listed in docs/reference/compatibility.md.
+Each difference that a test allows is listed in docs/reference/docker.md.
 """
 
 import functools

@@ -3,10 +3,10 @@
 import pytest
 
 from tests.packages.examples.steps import GUIDE, SITE, add_server, fetch
-from tests.packages.manual import ADDRESSES, CURL, HAS_THREE_MANAGERS, placement
+from tests.packages.manual import ADDRESSES, CURL, HAS_THREE_MANAGERS, blocks, placement
 from tests.packages.ssh_access import allow_login
 
-ADD_SERVERS, SPREAD = GUIDE["From one server to three"]
+ADD_SERVERS, SPREAD = blocks("From one server to three")
 
 
 @pytest.fixture(scope="class")
@@ -28,7 +28,7 @@ def check_shop(cloud):
 
 class TestGrowth:
     def test_add_servers(self, cloud, server):
-        (_, copy), (deploy,) = GUIDE["Install swarmd"], GUIDE["Start the programs"]
+        copy, deploy = GUIDE["Start the programs"]
         server.check(copy + deploy)
         server.check("swarmctl service create --name bot --workdir /root/shop host sleep 1d")
         server.check(f"cd /srv/dist; {ADD_SERVERS}")

@@ -13,7 +13,6 @@ from tests.packages.examples.steps import (
     CONTAINERS,
     GUIDE,
     HTTPS,
-    INSTALLATION,
     ONE_SERVER,
     SITE,
     WEB_APP,
@@ -23,6 +22,7 @@ from tests.packages.examples.steps import (
     fetch,
     no_failed_requests,
 )
+from tests.support.manual.doc_page import DocPage
 from tests.support.paths import ROOT
 
 
@@ -78,10 +78,8 @@ class TestShop:
         assert server.check("find /var/lib/swarmd-apps/data -type f; rm -r ~/shop") == ""
 
     def test_guide_start(self, cloud, server):
-        install, copy = GUIDE["Install swarmd"]
-        assert install == re.sub("sudo | +#.*", "", INSTALLATION)
-        (deploy,) = GUIDE["Start the programs"]
-        assert '"version":1' in server.check(f"cd /srv/dist; {install}{copy}{deploy}")
+        copy, deploy = GUIDE["Start the programs"]
+        assert '"version":1' in server.check(copy + deploy)
         assert fetch(cloud, f"{SITE}/orders -X POST") == {"order": 1}
 
     def test_guide_single_program(self, server):
@@ -139,17 +137,17 @@ class TestShop:
         assert [f for f in findings if f["fix"] and f["check"] not in shared_with_test_host] == []
 
     def test_guide_upgrade(self, cloud, server):
-        (upgrade,) = GUIDE["Upgrade swarmd"]
+        (upgrade,) = DocPage("server/upgrade.md").blocks("Upgrade\n")
         release, processes = "readlink /opt/swarmd/current", "pgrep 'gunicorn|redis'"
         server.wait("[ $(pgrep -c gunicorn) = 4 ]")
         old, running = server.check(release), server.check(processes)
         with no_failed_requests(cloud):
-            server.check(f"cd /srv/dist; {upgrade.replace('install', 'install --reinstall')}")
+            server.check(f"cd /srv/dist; {upgrade}")
         assert server.check(release) != old
         assert server.check(processes) == running
 
     def test_every_section_was_run(self, server):
-        assert ONE_SERVER.unread | GUIDE.unread <= {"From one server to three"}  # in growth.py
+        assert ONE_SERVER.unread | GUIDE.unread == set()
 
 
 class TestWebApp:

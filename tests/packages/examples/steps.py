@@ -33,7 +33,7 @@ class Page:
 
 
 ONE_SERVER = Page("examples/one-server/README.md")
-GUIDE = Page("getting-started/one-server.md")
+GUIDE = Page("server/first-steps.md")
 WEB_APP = Page("examples/web-app/README.md")
 CONTAINERS = Page("examples/containers/README.md")
 

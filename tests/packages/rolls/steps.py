@@ -6,13 +6,13 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 from tests.packages.examples.steps import WEB_APP
 from tests.packages.manual import ADDRESSES, CURL, HAS_THREE_MANAGERS, POSTPONE_JOBS, blocks
-from tests.packages.procedures import UPGRADING
+from tests.packages.procedures import MAINTENANCE
 from tests.packages.ssh_access import INSTALL_SSH, allow_login
 from tests.support.versions.releases import build_release
 
 OLD_PACKAGE, NEW_PACKAGE = "/srv/old/swarmd_*.deb", "/srv/dist/swarmd_*.deb"
 ROLL = "swarmctl node roll"
-(SWITCH,) = UPGRADING.blocks("Upgrade a cluster")
+(SWITCH,) = MAINTENANCE.blocks("Upgrade a cluster")
 VERSIONS = "swarmctl node ls --format '{{.EngineVersion}}'"
 _EXAMPLE = "/usr/share/doc/swarmd/docs/examples/web-app"
 _BALANCER = """#!/bin/sh

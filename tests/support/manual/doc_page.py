@@ -1,7 +1,7 @@
 """Read the commands of a documentation page, and run them verbatim on simulated hosts.
 
-create, verify = DocPage("operations/backup.md").blocks("Create a backup")
-operator = Operator(net.host(), "one", DocPage("operations/high-availability.md"))
+create, verify = DocPage("features/backup.md").blocks("Create a backup")
+operator = Operator(net.host(), "one", DocPage("cluster/failures.md"))
 operator.run_documented("swarmd start --advertise-remote-api 10.0.0.1:4242")
 operator.run_documented("swarmctl node demote NODE", NODE="three")    # fills in a placeholder
 """

@@ -1,13 +1,13 @@
 """Parsing include files, and the lines that are refused."""
 
-import re
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd.features.nginx_directives import find_failures, find_ignored, parse
-from tests.support.paths import ROOT
+from tests.support.manual.doc_page import DocPage
+
+GUIDE = DocPage("features/https.md")
 
 PASS = "proxy_pass http://$swarmd_service;"
 
@@ -73,7 +73,7 @@ def test_line_without_effect_is_found(text, reason):
         "root /srv; location /a/ { expires 1d; }",
         "location /a { proxy_connect_timeout 9; proxy_http_version 1.0; proxy_pass http://b; }",
         "fastcgi_buffers 8 8k; location /a { fastcgi_pass 127.0.0.1:$swarmd_target; }",
-        *re.findall(r"(?s)```nginx\n(.*?)```", (ROOT / "docs/workloads/https.md").read_text()),
+        *(text for text in GUIDE.blocks("Add nginx directives") if "location" in text),
     ],
 )
 def test_working_file_is_accepted(text):

@@ -1,8 +1,7 @@
 """The decision to leave, keep, move or replace a task.
 
 The orchestrators, the mover and `swarmctl plan` only select tasks and set timers. They pass each
-task to `decide`, and `actions.apply` carries out the result. The manual's copy of RULES is in
-docs/reference/replacement.md.
+task to `decide`, and `actions.apply` carries out the result.
 """
 
 from collections.abc import Callable, Sequence

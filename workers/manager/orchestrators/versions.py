@@ -1,4 +1,4 @@
-"""Decide which release a new task gets, and why. The manual's table comes from RULES.
+"""Decide which release a new task gets, and why.
 
 Only `new_task` applies the result.
 """

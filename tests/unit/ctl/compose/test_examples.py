@@ -1,13 +1,12 @@
 """The Compose examples in Docker's documentation and in the manual produce the expected specs."""
 
-import re
 from collections.abc import Callable
 
 import pytest
 
 from swarmd import api
+from tests.support.manual.doc_page import DocPage
 from tests.support.objects.compose import stack
-from tests.support.paths import ROOT
 
 Condition = api.RestartPolicy.RestartCondition
 Mount = api.Mount.Type
@@ -275,9 +274,7 @@ def test_docker_example(name: str):
 
 
 def test_manual_example():
-    (text,) = re.findall(
-        "```yaml\n(.*?)```", (ROOT / "docs/workloads/stacks.md").read_text(), re.DOTALL
-    )
+    (text,) = DocPage("server/stacks.md").blocks("Write a stack file")
     result = stack(text, files={"key.txt": b"k", "web.env": b"A=1\n"})
     assert {"st_web", "st_cache", "st_migrate"} == set(result.services)
     assert "replicated_job" == result.services["st_migrate"].WhichOneof("mode")

@@ -1,4 +1,4 @@
-"""The decision table, and the manual's description of it."""
+"""The decision table."""
 
 from dataclasses import replace
 from random import Random
@@ -11,19 +11,12 @@ from swarmd.api.conditions import NodeCondition
 from swarmd.api.lifecycle import memory_restarts
 from swarmd.api.task_labels import TaskLabel
 from tests.support.objects import builders
-from tests.support.paths import ROOT
 from workers.manager.common.placement.causes import Cause
 from workers.manager.orchestrators import new_task
 from workers.manager.orchestrators.decision import RULES, Action, Situation, decide
 from workers.manager.orchestrators.replica_restarts import restart_policy
 
 State = api.TaskState
-MANUAL = (ROOT / "docs/reference/replacement.md").read_text()
-
-
-def table(first_heading):
-    lines = MANUAL[MANUAL.index(f"| {first_heading} |") :].partition("\n\n")[0].splitlines()
-    return [[cell.strip() for cell in line.split("|")[1:-1]] for line in lines[2:]]
 
 
 def situation(*edits, mode="replicated"):
@@ -185,16 +178,16 @@ EXAMPLES = [
     [situation(released)],
 ]
 CAUSES = {
-    "The task exits, is unhealthy or is rejected": (Cause.CRASH, situation(exited)),
-    "Its node is down": (Cause.NODE_LOSS, situation(node_down)),
-    "It stops with its node, engine or lease": (Cause.NODE_LOSS, situation(interrupted)),
-    "Its node is drained": (Cause.MOVE, situation(node_drained)),
-    "Its service is rebalanced": (Cause.MOVE, situation(move("rebalance"))),
-    "It exceeds `--restart-memory`": (Cause.MEMORY_LIMIT, situation(too_large, move("restart"))),
-    "You restart the task": (Cause.RESTART, situation(move("restart"))),
-    "You restart its service": (Cause.RESTART, situation(restarted)),
-    "You deploy a new release": (Cause.RELEASE, situation(released)),
-    "Its service is rolled back": (Cause.ROLLBACK, situation(rolled_back)),
+    "exit": (Cause.CRASH, situation(exited)),
+    "node is down": (Cause.NODE_LOSS, situation(node_down)),
+    "stopped with its node": (Cause.NODE_LOSS, situation(interrupted)),
+    "drain": (Cause.MOVE, situation(node_drained)),
+    "rebalance": (Cause.MOVE, situation(move("rebalance"))),
+    "memory threshold": (Cause.MEMORY_LIMIT, situation(too_large, move("restart"))),
+    "restart of the task": (Cause.RESTART, situation(move("restart"))),
+    "restart of the service": (Cause.RESTART, situation(restarted)),
+    "release": (Cause.RELEASE, situation(released)),
+    "rollback": (Cause.ROLLBACK, situation(rolled_back)),
 }
 
 
@@ -209,25 +202,19 @@ def test_each_rule_decides_its_examples(rule, cases):
         assert rule.action is decide(case)
 
 
-def test_manual_lists_the_rules_in_order():
-    assert [[rule.description, rule.action.value.capitalize()] for rule in RULES] == table("Task")
-
-
-@pytest.mark.parametrize("row", table("Cause"), ids=lambda row: row[0])
-def test_manual_describes_what_each_cause_does(row):
-    description, delay, uses_attempt, follows_settings, _ = row
-    cause, case = CAUSES[description]
+@pytest.mark.parametrize(("cause", "case"), CAUSES.values(), ids=CAUSES)
+def test_only_failures_skip_their_turn_and_only_a_crash_uses_an_attempt(cause, case):
     action = decide(case)
     assert cause is case.cause
     takes_turn = action in (Action.MOVE, Action.UPDATE)
-    assert takes_turn == (follows_settings == "Yes") == delay.endswith("ts turn")
+    assert takes_turn == (cause not in (Cause.CRASH, Cause.NODE_LOSS))
     assert takes_turn or action is Action.REPLACE
     restart = restart_policy.next_restart(case.task, case.service, case.node, Random(0))
-    assert (not takes_turn and restart.attempt == 1) == (uses_attempt == "Yes")
+    assert (not takes_turn and restart.attempt == 1) == (cause is Cause.CRASH)
 
 
-def test_manual_lists_every_cause():
-    assert set(Cause) == {CAUSES[row[0]][0] for row in table("Cause")}
+def test_every_cause_has_an_example():
+    assert set(Cause) == {cause for cause, _ in CAUSES.values()}
 
 
 @pytest.mark.parametrize(

@@ -63,7 +63,7 @@ def refusal(store):
 
 
 def test_tutorial_stack_is_allowed(refusal):
-    tutorial = (ROOT / "docs/getting-started/tutorial.md").read_text()
+    tutorial = (ROOT / "docs/cluster/tutorial.md").read_text()
     text = re.search(r"```yaml\n(.*?)```", tutorial, re.DOTALL)[1].replace("www-data", "www")
     files = {"db-password": b"secret"}
     context = replace(compose.make_context(files), network_drivers={networks.NODES})

@@ -26,7 +26,7 @@ async def encode(name: str, topic: str = "", **values) -> Message:
 
 
 async def test_default_format_is_the_documented_object():
-    page = (ROOT / "docs/reference/alert-events.md").read_text()
+    page = (ROOT / "docs/reference/formats.md").read_text()
     documented = json.loads(re.findall(r"```json\n(.*?)```", page, re.DOTALL)[0])
     message = await encode(
         "json",
