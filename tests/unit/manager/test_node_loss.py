@@ -98,6 +98,21 @@ async def test_task_is_kept_without_traffic_for_15_seconds_by_default(plane, bui
     assert not (returns and tasks.is_unreachable(plane.get(task)))
 
 
+@pytest.mark.parametrize(("build", "expected"), [(service, ["b"]), (job, [])])
+async def test_task_without_restarts_is_replaced_only_once_it_is_orphaned(plane, build, expected):
+    definition = build()
+    definition.spec.task.restart.condition = Condition.NONE
+    deployed = await plane.deploy(definition)
+    (task,) = plane.running(deployed)
+    await plane.connect("b")
+    await mark_down(plane, "a")
+    await plane.wait(120)
+    assert "b" not in plane.nodes_of(deployed)
+    await plane.report(task, State.ORPHANED)
+    await plane.wait(10)
+    assert expected == plane.nodes_of(deployed)
+
+
 @pytest.mark.parametrize("build", [service, job])
 async def test_service_can_opt_in_to_immediate_replacement(plane, build):
     definition = build()

@@ -72,6 +72,17 @@ def test_misspelled_label_gets_a_suggestion(typed: str, meant: str):
     assert [warning] == service_warnings.of_spec(spec({typed: "1", "traefik.port": "80"}))
 
 
+@pytest.mark.parametrize(
+    "name", ["depends_on", "breaker", "auto_port", "stop_as_group", "notify_timeout"]
+)
+def test_harmless_option_with_an_invalid_stored_value_has_its_default(name):
+    option = options.OPTIONS[name]
+    stored = task({option.label: "a=b=c"})
+    values = options.of_task(stored)
+    assert (list(values.invalid), getattr(values, name)) == ([option], options.DEFAULTS[name])
+    options.check_task(stored)
+
+
 def test_unreadable_restrictions_fail_closed():
     assert options.of_task(task({"swarmd.pin": "ture"})).pin
     with pytest.raises(options.InvalidOptionError, match=r'invalid swarmd\.umask "999"'):

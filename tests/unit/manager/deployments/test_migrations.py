@@ -196,6 +196,13 @@ async def test_only_a_job_without_a_schedule_can_be_skipped(plane, spec):
         await plane.apply(spec)
 
 
+async def test_scheduled_job_cannot_run_at_boot(plane):
+    spec = report(1)
+    spec.annotations.labels["swarmd.run-at-boot"] = "true"
+    with pytest.raises(InvalidArgumentError, match="cannot be combined with a schedule"):
+        await plane.apply(spec)
+
+
 async def test_deployment_ends_if_its_job_may_run_no_task(plane):
     job, web = release(1)
     job.replicated_job.max_concurrent = 0

@@ -198,6 +198,22 @@ async def test_rollback_after_a_timeout_lets_the_migration_finish(plane):
     assert {1: "succeeded", 2: "failed", 3: "succeeded"} == await plane.outcomes()
 
 
+async def test_automatic_rollback_continues_after_its_own_timeout(plane):
+    await plane.run(member("web", 1, replicas=2, rollback={"parallelism": 1}))
+    plane.behaviour = lambda _: State.STARTING
+    new = member("web", 2, replicas=2, update={"parallelism": 0})
+    deployment = await plane.run(new, rollback_on_failure=True, timeout_seconds=20)
+    assert Deployment.FAILED == deployment.state
+    assert "the rollback failed: web: not converged after 20 s" in deployment.cause
+    plane.behaviour = lambda _: State.RUNNING
+    for task in plane.tasks(plane.service()):
+        if task.desired_state == State.RUNNING:
+            await plane.report(task, State.RUNNING)
+    await plane.wait(20)
+    assert [1, 1] == plane.versions()
+    assert "rollback completed" == plane.service().update_status.message
+
+
 async def test_change_by_another_client_ends_the_deployment_without_a_rollback(plane):
     await plane.run(*release(1))
     plane.slow.add(("migrate", 2))

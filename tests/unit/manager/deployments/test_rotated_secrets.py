@@ -14,6 +14,7 @@ from swarmd.store.redaction import redact
 from tests.unit.manager.common.history.releases import client
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration, release, report, with_secret
+from workers.manager.common.history import secret_rotation
 
 
 async def create(plane, name, data, extra=None):
@@ -115,6 +116,22 @@ async def test_rotation_is_refused_until_a_failed_release_is_rolled_back(plane, 
     assert (2, "key.2") == live(plane)
 
 
+@pytest.mark.parametrize("is_first", [True, False], ids=["first deployment", "only the secret"])
+async def test_rotation_can_repair_a_failed_deployment(plane, is_first):
+    bad = await create(plane, "key", b"one")
+    if not is_first:
+        await plane.run(with_secret(member("web", 1), bad))
+        bad = await create(plane, "key.2", b"bad", {labels.VERSION_OF: "key"})
+    plane.behaviour = lambda task: (
+        State.FAILED if task.spec.container.secrets[0].secret_id == bad.id else State.RUNNING
+    )
+    spec = with_secret(member("web", 1), bad)
+    spec.task.container.secrets[0].secret_name = bad.spec.annotations.name
+    assert Deployment.FAILED == (await plane.run(spec)).state
+    assert Deployment.SUCCEEDED == (await rotate(plane)).state
+    assert (1, "key.2" if is_first else "key.3") == live(plane)
+
+
 async def test_rotation_can_complete_a_failed_rotation_of_another_secret(plane, key):
     spec, cert = with_secret(member("web", 2), key), await create(plane, "cert", b"one")
     file = {"name": "cert", "uid": "0", "gid": "0"}
@@ -151,3 +168,11 @@ async def test_retired_values_are_salted_and_redacted(plane, key):
     (history,) = plane.store.view().stack_histories.find()
     assert 2 == len({mark[-32:] for mark in history.retired_secrets})
     assert not redact(history).retired_secrets
+
+
+async def test_only_the_latest_retired_values_are_remembered(plane, key, monkeypatch):
+    monkeypatch.setattr(secret_rotation, "_MAX_RETIRED", 1)
+    await rotate(plane)
+    rotation = await rotate(plane, b"three")
+    assert (True, False) == await compare(plane, rotation, b"one")
+    assert (True, True) == await compare(plane, rotation, b"two")

@@ -106,6 +106,10 @@ async def test_wait_ends(cluster, outage, end):
         ({"mount": None}, False),
         ({"mount": BIND | {"readonly": True}}, False),
         ({"mount": NFS}, False),
+        *(
+            ({"mount": NFS | {"volume_options": {"driver_config": {"options": options}}}}, False)
+            for options in ({"type": "cifs"}, {"type": "ceph"}, {"type": "tmpfs"})
+        ),
     ],
 )
 async def test_only_local_data_is_waited_for(cluster, fields, waits):

@@ -13,6 +13,12 @@ from tests.unit.manager.common.history.releases import spec, version_of
 from tests.unit.manager.control_plane import State
 
 NODES = ("a", "b", "c")
+HOST_PORT = {"ports": [{"target_port": 80, "published_port": 80, "publish_mode": "HOST"}]}
+
+
+def constrained(result):
+    result.task.placement.constraints.append("node.id==a")
+    return result
 
 
 async def start(plane, count=1, **kind):
@@ -221,8 +227,10 @@ async def test_secret_of_the_other_replicas_cannot_be_removed(plane):
         (spec(version=2, replicas=3), 0, "must be at least 1"),
         (spec(version=2, replicas=4), 1, "cannot change the replica count"),
         (spec(replicas=3, stack="shop"), 1, "replaces no tasks"),
+        (spec(version=2, replicas=3, endpoint=HOST_PORT), 1, "cannot change the published ports"),
+        (constrained(spec(version=2, replicas=3)), 1, "cannot change the placement"),
     ],
-    ids=["all", "none", "scale", "label"],
+    ids=["all", "none", "scale", "label", "ports", "placement"],
 )
 async def test_invalid_canaries_are_rejected(plane, new, count, message):
     await plane.apply(spec(replicas=3))
@@ -235,3 +243,12 @@ async def test_canary_waits_for_an_unfinished_update(plane):
     await plane.apply(spec(version=2, replicas=3))
     with pytest.raises(FailedPreconditionError, match="has not reached all replicas"):
         await plane.canary(spec(version=3, replicas=3))
+
+
+async def test_job_cannot_have_a_canary(plane):
+    old, new = spec(), spec(version=2)
+    for job in (old, new):
+        job.replicated_job.total_completions = job.replicated_job.max_concurrent = 2
+    await plane.apply(old)
+    with pytest.raises(InvalidArgumentError, match="a job cannot have a canary update"):
+        await plane.canary(new, 1)

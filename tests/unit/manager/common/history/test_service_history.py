@@ -1,5 +1,7 @@
 """The revisions of a single service."""
 
+import dataclasses
+
 import pytest
 
 from swarmd import api
@@ -8,10 +10,12 @@ from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.api.releases import revisions
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.security.identity import UnixAccount
 from swarmd.store.redaction import redact
 from tests.support.objects import builders
 from tests.unit.manager.common.history.releases import client, spec, version_of
 from tests.unit.manager.control_plane import State
+from workers.manager.control.service_writes import get_origin
 from workers.manager.features.old_versions import MIN_AGE_SECONDS, find_unused
 
 
@@ -43,6 +47,20 @@ async def test_first_revision_is_stored_with_the_first_change(plane):
     assert (RevisionNote.CREATE, "alice on a") == (first.note.cause, first.note.origin.author)
     assert ("bob on a", ["dir"]) == (second.note.origin.author, second.changes)
     assert 30 == second.note.time.seconds - first.note.time.seconds
+
+
+@pytest.mark.parametrize(
+    ("caller", "author"),
+    [
+        ({"user": "root"}, "alice on a"),
+        ({"user": "group-member"}, "group-member on a"),
+        ({"user": "ci", "account": UnixAccount("ci")}, "ci on a"),
+    ],
+)
+async def test_only_root_and_the_nodes_user_can_name_another_author(plane, caller, author):
+    context = client("alice")
+    context.caller = dataclasses.replace(context.caller, **caller)
+    assert author == get_origin(plane.store.view(), context).author
 
 
 async def test_operational_changes_create_no_revision(plane):

@@ -8,6 +8,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.lifecycle import moves
+from swarmd.common.concurrency import background
 from tests.unit.manager.control_plane import State, next_release
 from tests.unit.manager.features.maintenance.cluster import web
 from tests.unit.manager.scheduler.cluster import node
@@ -131,6 +132,16 @@ async def test_automatic_rebalancing_waits_for_quiet_nodes(plane, auto, labels, 
     assert plane.serving(svc) == ["a", "a"]
     await plane.wait(10)
     assert plane.serving(svc) == expected
+
+
+async def test_new_leader_rebalances_without_a_change(plane):
+    svc = await plane.deploy(web(replicas=2, labels=AUTO))
+    await plane.connect("b")
+    async with background(AutoRebalance(plane.store, plane.clock, Random(1)).run()):
+        await plane.wait(25)
+        assert plane.serving(svc) == ["a", "a"]
+        await plane.wait(15)
+    assert plane.serving(svc) == ["a", "b"]
 
 
 async def test_automatic_rebalancing_does_not_retry_a_failing_node(plane, auto):

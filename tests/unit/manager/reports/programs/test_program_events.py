@@ -116,3 +116,11 @@ async def test_stopping_leader_writes_its_last_events():
             await plane.advance(0.01)
             assert rows(plane, "web") == [("deployed", 1)]
         assert rows(plane, "web") == [("deployed", 1), ("crashed", 1)]
+
+
+async def test_revision_names_the_number_of_its_stack_if_that_differs(plane):
+    for web, worker in ((1, 1), (1, 2), (2, 2)):
+        await plane.run(member("web", web), member("worker", worker))
+    tx, history = plane.store.view(), await plane.history()
+    names = [events.release_name(tx, revision) for revision in history.revisions]
+    assert names == ["revision 1", "revision 2 (3 of shop)"]
