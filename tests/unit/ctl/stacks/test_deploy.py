@@ -1,6 +1,9 @@
 """Tests for the settings that a deployment keeps from an existing service."""
 
+import pytest
+
 from swarmd import api
+from swarmd.ctl.stacks import deploy
 from swarmd.ctl.stacks.deploy import desired_spec
 
 
@@ -23,3 +26,24 @@ def test_new_credentials_replace_old_credentials():
     current = api.Service(spec=make_spec(credentials="old"))
     assert make_spec(credentials="new") == desired_spec(make_spec(), current, "new")
     assert make_spec(credentials="new") == desired_spec(make_spec(), None, "new")
+
+
+@pytest.mark.parametrize(
+    ("policy", "expected"), [("always", ["nginx", "redis"]), ("changed", ["redis"]), ("never", [])]
+)
+async def test_policy_selects_the_images_to_resolve(monkeypatch, policy, expected):
+    def labelled(image, digest=""):
+        spec = make_spec(image + digest)
+        spec.annotations.labels[deploy.STACK_IMAGE] = image
+        return spec
+
+    async def pin_images(changes):
+        resolved.extend(spec.task.container.image for spec, _ in changes)
+
+    resolved, digest = [], "@sha256:" + "a" * 64
+    monkeypatch.setattr(deploy, "pin_images", pin_images)
+    desired = {"same": labelled("nginx"), "changed": labelled("redis")}
+    existing = {name: api.Service(spec=labelled("nginx", digest)) for name in desired}
+    await deploy._pin_images(desired, existing, policy)
+    assert resolved == expected
+    assert desired["same"].task.container.image.endswith(digest) == (policy != "always")

@@ -5,8 +5,9 @@ import pytest
 from swarmd import api
 from swarmd.api.conditions import NodeCondition
 from swarmd.api.protos.states_pb2 import ServiceState
+from swarmd.api.scheduling import pairs
 from swarmd.api.settings import kinds
-from swarmd.ctl.servers.logins import address_of
+from swarmd.ctl.servers.logins import NodeHost, address_of
 from swarmd.ctl.servers.packages import Package
 from swarmd.ctl.servers.roll import checks, health, plan
 from swarmd.ctl.servers.roll.job import Job
@@ -32,6 +33,14 @@ def test_leader_is_last_unless_its_turn_was_interrupted(position, order):
     engine = api.Node(id="f", description={"engine": {"engine_version": "28.0.1"}})
     members = [manager("a", leader=True), worker("b"), manager("d"), manager("c"), retired, engine]
     assert "".join(node.id for node in plan.remaining(members, Position("", **position))) == order
+
+
+@pytest.mark.parametrize("labels", [{}, {pairs.PARTNER: "engine"}])
+def test_paired_node_is_not_rebooted(labels):
+    node = worker("a", spec={"annotations": {"labels": labels}})
+    server = NodeHost(None, "a", "another boot", "0.7.0", "0.7.0", is_unit_disabled=False)
+    obstacle = "a shares its host with a Docker Engine node: finish the migration first"
+    assert list(checks._reboot_obstacles(node, server, "0.7.0")) == ([obstacle] if labels else [])
 
 
 def test_nodes_that_hold_a_roll():
