@@ -1,4 +1,8 @@
-"""Keep rollbacks and stale stack files from undoing the rotation of a secret."""
+"""Keep rollbacks and stale stack files from undoing the rotation of a secret.
+
+The old password may no longer work. However, a version that only failed revisions have used is
+undone, because it may be the cause of the failure.
+"""
 
 import hashlib
 import hmac
