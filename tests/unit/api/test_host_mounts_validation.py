@@ -15,6 +15,7 @@ from swarmd.errors import InvalidArgumentError
         ({"target": "//."}, "other than /"),
         ({"target": "/a\0"}, "absolute path"),
         ({"bind_options": {"propagation": "RSHARED"}}, "shared"),
+        ({"bind_options": {"nonrecursive": True}}, "recursive"),
         ({"type": "TMPFS", "tmpfs_options": {"options": "suid"}}, "unsupported tmpfs option suid"),
         ({"type": "TMPFS", "tmpfs_options": {"options": '[["uid", "1,dev"]]'}}, "unsupported"),
     ],
@@ -29,8 +30,11 @@ def test_unsupported_mount_is_rejected(fields, message):
     [
         ({}, ("", False)),
         ({"options": '[["exec"], ["uid", "5"]]', "size_bytes": 9}, ("uid=5,size=9", True)),
+        ({"options": '[["gid", "5"], ["nr_inodes", "9"]]'}, ("gid=5,nr_inodes=9", False)),
         ({"mode": 1 << 20 | 0o777}, ("mode=1777", False)),
     ],
 )
 def test_tmpfs_settings(options, expected):
-    assert expected == host_mounts.tmpfs_settings(api.Mount(tmpfs_options=options))
+    mount = api.Mount(type="TMPFS", target="/a", tmpfs_options=options)
+    host_mounts.check(mount)
+    assert expected == host_mounts.tmpfs_settings(mount)

@@ -61,3 +61,17 @@ def test_invalid_file_is_reported(config: Path, content: str) -> None:
     config.write_text(content)
     with pytest.raises(RegistryLoginError, match=r"config\.json"):
         read_credentials()
+
+
+@pytest.mark.parametrize(
+    "content", [{"credsStore": "fake"}, {"credHelpers": {"127.0.0.1:5000": "fake"}}]
+)
+def test_credential_helper_is_used(
+    config: Path, monkeypatch: pytest.MonkeyPatch, content: object
+) -> None:
+    helper = config.with_name("docker-credential-fake")
+    helper.write_text("""#!/bin/sh\necho '{"Username": "ann", "Secret": "pa:ss"}'\n""")
+    helper.chmod(0o755)
+    monkeypatch.setenv("PATH", str(helper.parent))
+    config.write_text(json.dumps(content))
+    assert {"Username": "ann", "Password": "pa:ss"}.items() <= read_credentials().items()

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import (
     MAX_SOCKET_PATH_BYTES,
     StateDir,
@@ -102,3 +103,22 @@ def test_replace_file_syncs_the_file_and_then_its_directory(tmp_path: Path, monk
     monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append(os.fstat(descriptor).st_ino))
     replace_file(tmp_path / "file", b"data")
     assert [(tmp_path / "file").stat().st_ino, tmp_path.stat().st_ino] == synced
+
+
+def test_cluster_state_includes_the_keys_of_domains_and_the_log_archive(tmp_path: Path) -> None:
+    """`swarmd leave` deletes these paths."""
+    state = StateDir(tmp_path)
+    state.retained_logs.mkdir(parents=True)
+    state.proxy_sites.touch()
+    for path in (state.retained_logs, state.proxy_sites):
+        assert any(map(path.is_relative_to, state.cluster_state_paths()))
+
+
+def test_removal_of_artifacts_keeps_the_data(tmp_path: Path) -> None:
+    dirs = ArtifactDirs(StateDir(tmp_path / "state"))
+    paths = (dirs.uploads, dirs.archives, dirs.releases, dirs.current, dirs.writable, dirs.data)
+    for path in paths:
+        (path / "content").mkdir(parents=True)
+    dirs.root.chmod(0o711)
+    dirs.remove_artifacts()
+    assert [path for path in paths if (path / "content").exists()] == [dirs.data]

@@ -122,3 +122,14 @@ async def test_tasks_of_a_lost_engine_share_an_outage(tmp_path):
         ("supervisord", ["web", "db"]),
         ("Docker Engine", ["cache"]),
     ]
+
+
+@virtual_time
+async def test_only_the_last_five_outages_are_kept(tmp_path):
+    host, starts = Host(tmp_path), []
+    for _ in range(7):
+        starts.append(host.clock.now())
+        await host.run(host.agent(), 10, cuts_power=True)
+    assert [outage.alive_at for outage in reported(host.agent())] == pytest.approx(
+        starts[2:], abs=1
+    )

@@ -20,3 +20,10 @@ def test_addresses_are_canonical_and_keep_their_order():
 def test_invalid_addresses_are_rejected(text):
     with pytest.raises(ValueError, match=r"must|cannot"):
         sockets.parse_list(text)
+
+
+def test_service_has_at_most_16_sockets():
+    paths = [f"/run/{number}" for number in range(17)]
+    assert len(sockets.parse_list(",".join(paths[:16]))) == 16
+    with pytest.raises(ValueError, match="at most 16"):
+        sockets.parse_list(",".join(paths))

@@ -39,7 +39,8 @@ def modes(path: Path) -> dict[str, int]:
 def test_archive_depends_only_on_content(tmp_path):
     names = ("b", "a/" + "é" * 100, "a/c")
     first = write(tmp_path / "first", *names)
-    second = write(tmp_path / "second", *reversed(names), ".git/HEAD", mode=0o664)
+    ignored = (".git/HEAD", ".hg/store", ".svn/format")
+    second = write(tmp_path / "second", *reversed(names), *ignored, mode=0o664)
     os.utime(second / "b", (1, 1))
     assert pack(first) == pack(second)
     (second / "b").write_text("c")

@@ -71,8 +71,12 @@ def test_zip_keeps_modes_and_links(tmp_path):
 
 @pytest.mark.parametrize(
     ("name", "content"),
-    [("tool", b"\x7fELF..."), ("run.sh", b"#!/bin/sh"), ("a.jar", zip_of(("x", b"", 0)))],
-    ids=["elf", "script", "jar"],
+    [
+        ("tool", b"\x7fELF..."),
+        ("run.sh", b"#!/bin/sh"),
+        *((name, zip_of(("x", b"", 0))) for name in ("a.jar", "a.war", "a.pyz", "a.pex")),
+    ],
+    ids=["elf", "script", "jar", "war", "pyz", "pex"],
 )
 def test_single_executable(tmp_path, name, content):
     file = extract(tmp_path, content, name) / name

@@ -3,6 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
+from swarmd.system.sandbox import path_rules
 from swarmd.system.sandbox.mount_plan import MountError, PathRule, RuleKind, host_path, plan
 
 # "a-" and "ab" sort on either side of "a/".
@@ -41,3 +42,9 @@ def test_host_path_uses_the_deepest_bind_mount():
     rules = [PathRule(RuleKind.BIND, "/app/lib", "/opt"), PathRule(RuleKind.BIND, "/app", "/")]
     expected = {"/app": "/", "/app/x": "/x", "/app/lib/x": "/opt/x", "/apple": "/apple"}
     assert expected == {path: host_path(rules, path) for path in expected}
+
+
+def test_strictest_option_applies_to_a_path_that_several_name():
+    rules = path_rules.listed(writable=["/a", "/b"], read_only=["/a", "/b"], hidden=["/a"])
+    last = {rule.target: (rule.kind, rule.read_only) for rule in plan(list(rules), exists)}
+    assert last == {"/a": (RuleKind.HIDDEN, True), "/b": (RuleKind.HOST, True)}

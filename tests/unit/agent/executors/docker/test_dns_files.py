@@ -38,6 +38,16 @@ def test_spec_overrides_the_engine_which_overrides_the_host(tmp_path, daemon, sp
     assert f"nameserver 10.1.0.2\n{expected}" == contents.resolv_conf("10.1.0.2", config, defaults)
 
 
+def test_servers_and_host_gateway_come_from_the_engine(tmp_path):
+    (tmp_path / "docker").mkdir()
+    daemon = '{"dns": ["192.0.2.53"], "host-gateway-ip": "192.0.2.1"}'
+    (tmp_path / "docker/daemon.json").write_text(daemon)
+    defaults = contents.read_defaults(tmp_path)
+    assert defaults.servers == ["192.0.2.53"]
+    hosts = contents.hosts("web", [], ["host-gateway gateway"], defaults.host_gateways)
+    assert "192.0.2.1\tgateway\n" in hosts
+
+
 async def test_stalled_disk_does_not_block_a_start(tmp_path):
     dirs = TaskDirs(StateDir(tmp_path / "disk"))
     dirs.volatile = StateDir(tmp_path / "memory")

@@ -1,0 +1,31 @@
+"""The places of a service's state, logs and cache directories on a node that is not root."""
+
+import os
+
+import pytest
+
+from swarmd.api.settings import options
+from tests.support.objects import builders
+from workers.agent.executors.supervisor import directories
+
+LABELS = {f"swarmd.{kind}-directory": "a" for kind in ("state", "logs", "cache")}
+
+
+@pytest.mark.parametrize(
+    ("state", "cache", "expected"),
+    [
+        (
+            "",
+            "",
+            ["/home/ann/.local/state/a", "/home/ann/.local/state/log/a", "/home/ann/.cache/a"],
+        ),
+        ("/state", "/cache", ["/state/a", "/state/log/a", "/cache/a"]),
+    ],
+)
+def test_regular_user_gets_the_xdg_directories(monkeypatch, state, cache, expected):
+    monkeypatch.setattr(os, "getuid", lambda: 1000)
+    monkeypatch.setenv("HOME", "/home/ann")
+    monkeypatch.setenv("XDG_STATE_HOME", state)
+    monkeypatch.setenv("XDG_CACHE_HOME", cache)
+    values = options.of_service(builders.service(labels=LABELS).spec)
+    assert [directory.path for directory in directories.of_service(values)] == expected
