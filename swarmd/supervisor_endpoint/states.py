@@ -15,6 +15,7 @@ from swarmd.api.replicas.state import Replica, State
 
 TOO_QUICKLY: Final = "Exited too quickly (process log may have details)"
 _SIGNAL_CODES: Final = range(129, 128 + signal.NSIG)
+"""A task that a signal has killed has one of these codes, for which supervisord reports -1."""
 _NEXT: Final = {
     Code.STOPPED: (Code.STARTING,),
     Code.STARTING: (Code.RUNNING, Code.STOPPING, Code.BACKOFF),

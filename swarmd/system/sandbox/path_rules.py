@@ -39,7 +39,10 @@ def devices() -> Iterator[PathRule]:
 def listed(
     writable: Iterable[str], read_only: Iterable[str], hidden: Iterable[str]
 ) -> Iterator[PathRule]:
-    """Yield the rules for lists of paths, in which the prefix "-" marks an optional one."""
+    """Yield the rules for lists of paths, in which the prefix "-" marks an optional one.
+
+    The strictest rule comes last, so that it applies to a path that is in several lists.
+    """
     for kind, entries, is_read_only in (
         (RuleKind.HOST, writable, False),
         (RuleKind.HOST, read_only, True),

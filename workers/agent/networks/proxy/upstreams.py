@@ -17,6 +17,9 @@ that in two ways if it cannot decode the response's body:
 - It closes at once, so a site that is still writing an upload fails before it reads the header.
   After `post_action`, nginx ends the request normally, and first reads the rest of the upload.
 
+If the relay's worker process is killed, its connection also ends without a response. The site then
+repeats a request that may have been sent, unless `proxy_next_upstream_timeout` has passed.
+
 The relay opens a connection for each request. A program may close an idle connection at any time,
 and a request that is lost in this way cannot be distinguished from one that crashed the program.
 Reusing connections would save CPU time, but fails requests to Uvicorn and uWSGI.
