@@ -74,22 +74,26 @@ def _unavailable_port(flag: str, address: str, cause: Exception, report: NodeRep
 
 
 def check_firewall(config: NodeConfig) -> Iterator[Finding]:
-    """Check that the host's firewall accepts cluster traffic."""
+    """Check that the host's firewall accepts the traffic of nodes, tasks and clients."""
     if os.geteuid() != 0:
         yield skipped("reading the firewall rules requires root")
         return
     ports = []
-    if NodeReport.read(StateDir(config.state_dir)).facts.get("role") != "worker":
-        port = int(sockets.split_host_port(config.listen_remote_api)[1])
-        ports.append(firewall.Port(port, "tcp", "connections from other nodes"))
+    host, api_port = sockets.split_host_port(config.listen_remote_api)
+    is_manager = NodeReport.read(StateDir(config.state_dir)).facts.get("role") != "worker"
+    # No node can join a manager that listens on loopback, but its programs can still have clients.
+    is_alone = is_manager and sockets.is_loopback(host)
+    if is_manager and not is_alone:
+        ports.append(firewall.Port(int(api_port), "tcp", "connections from other nodes"))
     if proxy.is_selected(config):
         ports += [
             firewall.Port(port, "tcp", "the HTTPS proxy", is_public=True)
             for port in proxy_settings.PORTS
         ]
     if config.networks != "off":
-        port = config.data_path_port or DEFAULT_DATA_PATH_PORT
-        ports.append(firewall.Port(port, "udp", "overlay traffic", is_tracked=False))
+        if not is_alone:
+            port = config.data_path_port or DEFAULT_DATA_PATH_PORT
+            ports.append(firewall.Port(port, "udp", "overlay traffic", is_tracked=False))
         ports += [
             firewall.Port(_DNS_PORT, protocol, "DNS queries from tasks", from_tasks=True)
             for protocol in ("udp", "tcp")
@@ -117,7 +121,7 @@ def check_firewall(config: NodeConfig) -> Iterator[Finding]:
 
 
 def _cluster_path(config: NodeConfig) -> NetworkPath | None:
-    """Return the interface and addresses that traffic from another node would use."""
+    """Return the interface and addresses that traffic from another host would use."""
     peers = [
         address
         for address in _manager_addresses(config)
@@ -133,10 +137,10 @@ def _cluster_path(config: NodeConfig) -> NetworkPath | None:
         address.address: name
         for name, addresses in psutil.net_if_addrs().items()
         for address in addresses
-        if address.family == socket.AF_INET
+        if address.family == socket.AF_INET and name != "lo"
     }
     local = next((host for host in candidates if host in interfaces), None)
-    if local is None or interfaces[local] == "lo":
+    if local is None:
         return None
     peer = sockets.split_host_port(peers[0])[0] if peers else ""
     return NetworkPath.between(interfaces[local], local, peer)

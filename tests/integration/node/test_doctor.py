@@ -152,6 +152,17 @@ def test_vxlan_rule_that_needs_conntrack_is_reported(tmp_path):
     assert "blocks 4789/udp" in findings[0]["message"]
 
 
+def test_firewall_is_checked_on_a_server_with_a_closed_cluster_port(tmp_path):
+    with networks.lan() as lan:
+        machine = lan.host()
+        script = f"{NFTABLES_DROP}; ip route replace default dev lan0"
+        subprocess.run(machine.enter("sh", "-ec", script), check=True)
+        settings = 'listen-remote-api = "127.0.0.1:4242"'
+        findings = filter_findings(run_doctor(tmp_path, settings, machine.enter)[1], "firewall")
+    ports = [finding["message"].split()[3] for finding in findings]
+    assert ports == ["25353/udp", "25353/tcp", "20000/tcp", "published", "published"], findings
+
+
 @pytest.mark.parametrize("rules", [NFTABLES_DROP, IPTABLES_DROP], ids=["nftables", "iptables"])
 def test_printed_commands_open_the_firewall(tmp_path, rules):
     if not shutil.which(program := rules.split()[0]):
