@@ -5,6 +5,8 @@
 - This host becomes a new node with the labels and availability of the manager that it was, or else
   of the former leader. If it still has that manager's state directory, it also keeps its pins
   and the services that are constrained to its ID.
+- A host that replaces a single server gets the programs from `swarmd start`. Pins stay behind with
+  their data, and a deployed supervisord.conf with its files and its unit.
 - Nodes that were being promoted remain workers.
 - All other nodes keep their certificates and tasks.
 - Data may have been created or moved since the backup, so the nodes have to report it again.
@@ -18,11 +20,12 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple, TypeVar
 
 from swarmd import api
-from swarmd.api import defaults, tasks, times
+from swarmd.api import defaults, labels, tasks, times
 from swarmd.api.nodes import manager_node
 from swarmd.api.protos.data_pb2 import DataStamp, ReplicaData
 from swarmd.api.protos.node_loss_pb2 import Lease
 from swarmd.api.protos.pins_pb2 import Pin
+from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.replicas.sources import by_service
 from swarmd.api.runtime import data_stamps, replica_data
 from swarmd.api.settings import kinds, options
@@ -83,6 +86,9 @@ def take_over(
         _keep_results(tx, former.id, node_id, is_same_host=former.id == host.node_id)
         if former.id == host.node_id:
             _keep_pins(tx, former.id, node_id)
+            _keep_services(tx, {service.id for service in tx.find(api.Service)}, former.id, node_id)
+        elif len(nodes) == 1:
+            _keep_services(tx, _started_programs(tx), former.id, node_id)
     demoted = [
         tx.put("node", _cancel_promotion(node)) for node in nodes if _is_being_promoted(node)
     ]
@@ -179,11 +185,26 @@ def _keep_pins(tx: _Transaction, old_id: str, new_id: str) -> None:
         elif isinstance(obj, ReplicaData) and obj.home.node_id == old_id:
             obj.home.node_id = new_id  # The replica waits until the node reports the data.
             tx.put("data", obj)
-        elif isinstance(obj, api.Service):
-            if _retarget((obj.spec.task, obj.previous_spec.task), old_id, new_id):
-                tx.put("service", obj)
-        elif isinstance(obj, api.Task) and _retarget((obj.spec,), old_id, new_id):
-            tx.put("task", obj)
+
+
+def _started_programs(tx: _Transaction) -> set[str]:
+    services = tx.find(api.Service)
+    return {item.id for item in services if labels.STARTED_BY in item.spec.annotations.labels}
+
+
+def _keep_services(tx: _Transaction, service_ids: set[str], old_id: str, new_id: str) -> None:
+    """Constrain these services to the new node, also in the revisions that a rollback restores."""
+    for (kind, _), obj in list(tx.objects.items()):
+        if isinstance(obj, api.Service):
+            service_id, specs = obj.id, [obj.spec.task, obj.previous_spec.task]
+        elif isinstance(obj, api.Task):
+            service_id, specs = obj.service_id, [obj.spec]
+        elif isinstance(obj, Revision):
+            service_id, specs = obj.service_id, [obj.spec.task]
+        else:
+            continue
+        if service_id in service_ids and _retarget(specs, old_id, new_id):
+            tx.put(kind, obj)
 
 
 def _retarget(specs: Iterable[api.TaskSpec], old_id: str, new_id: str) -> bool:

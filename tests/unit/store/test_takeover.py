@@ -8,6 +8,7 @@ from swarmd import api
 from swarmd.api import labels, supervisor_programs, tasks, times
 from swarmd.api.jobs import runs, schedules
 from swarmd.api.protos.node_loss_pb2 import Lease
+from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.errors import CorruptStateError
 from swarmd.store import Row, Snapshot
 from swarmd.store.takeover import VERSION_GAP, Host, Takeover, take_over
@@ -23,6 +24,7 @@ KINDS = {
     api.Secret: "secret",
     api.Service: "service",
     Lease: "lease",
+    Revision: "revision",
 }
 State = api.TaskState
 
@@ -122,6 +124,39 @@ def test_new_node_prefers_the_labels_of_the_manager_that_it_was(known_by):
     result = take_over(snapshot, "own", NOW, "the file", host)
 
     assert {"db": "true"} == dict(result.node.spec.annotations.labels)
+
+
+@pytest.mark.parametrize(
+    ("is_same_host", "is_single_server", "is_started", "expected"),
+    [
+        (True, False, False, "own"),
+        (False, True, True, "own"),
+        (False, True, False, "old"),
+        (False, False, True, "old"),
+    ],
+)
+def test_new_node_gets_the_services_that_can_run_there(
+    is_same_host, is_single_server, is_started, expected
+):
+    old = manager("old", leader=True)
+    old.id = "old"
+    service = builders.service("web")
+    service.spec.task.placement.constraints.append("node.id==old")
+    if is_started:
+        service.spec.annotations.labels[labels.STARTED_BY] = "root:/srv"
+    task = api.Task(id="task", service_id=service.id, spec=service.spec.task)
+    revision = Revision(id="revision", service_id=service.id, spec=service.spec)
+    nodes = [old] if is_single_server else [old, builders.node()]
+    snapshot = make_snapshot(builders.cluster(), *nodes, service, task, revision)
+
+    result = take_over(snapshot, "own", NOW, "the file", Host("old" if is_same_host else ""))
+
+    specs = [
+        get_objects(result, api.Service)[service.id].spec.task,
+        get_objects(result, api.Task)["task"].spec,
+        get_objects(result, Revision)["revision"].spec.task,
+    ]
+    assert [tasks.node_constraint(spec) for spec in specs] == [f"node.id=={expected}"] * 3
 
 
 def test_only_the_leases_of_former_managers_are_released():
