@@ -47,6 +47,8 @@ class CsiDriver(
         zone: str = "",
         stages: bool = True,
         max_volumes: int = 0,
+        has_controller: bool = True,
+        has_node: bool = True,
     ) -> None:
         self.root = root
         self.socket = socket
@@ -54,18 +56,19 @@ class CsiDriver(
         self._zone = zone
         self._stages = stages
         self._max_volumes = max_volumes
+        self._has_controller = has_controller
+        self._has_node = has_node
         self._server: aio.Server | None = None
 
     async def __aenter__(self) -> Self:
         (self.root / "volumes").mkdir(parents=True, exist_ok=True)
         self.socket.unlink(missing_ok=True)
         self._server = aio.server()
-        for add in (
-            csi_pb2_grpc.add_IdentityServicer_to_server,
-            csi_pb2_grpc.add_ControllerServicer_to_server,
-            csi_pb2_grpc.add_NodeServicer_to_server,
-        ):
-            add(self, self._server)
+        csi_pb2_grpc.add_IdentityServicer_to_server(self, self._server)
+        if self._has_controller:
+            csi_pb2_grpc.add_ControllerServicer_to_server(self, self._server)
+        if self._has_node:
+            csi_pb2_grpc.add_NodeServicer_to_server(self, self._server)
         self._server.add_insecure_port(f"unix:{self.socket}")
         await self._server.start()
         return self
@@ -103,7 +106,9 @@ class CsiDriver(
         self, request: Any, context: Any
     ) -> csi.GetPluginCapabilitiesResponse:
         service = csi.PluginCapability.Service
-        kinds = [service.CONTROLLER_SERVICE, service.VOLUME_ACCESSIBILITY_CONSTRAINTS]
+        kinds = [service.VOLUME_ACCESSIBILITY_CONSTRAINTS]
+        if self._has_controller:
+            kinds.append(service.CONTROLLER_SERVICE)
         capabilities = [csi.PluginCapability(service=service(type=kind)) for kind in kinds]
         return csi.GetPluginCapabilitiesResponse(capabilities=capabilities)
 

@@ -181,6 +181,8 @@ def test_store_option_migrates_to_etcd_but_not_back(first: NodeWithoutEtcd):
     first.run_with("--store=etcd")
     assert (first.state_dir / "etcd/quorum.json").exists()
     assert sqlite_service in first.services()
+    assert (first.state_dir / "store/swarm.moved").exists()
+    assert not (first.state_dir / "store/swarm.db").exists()
     etcd_service = first.create_service("true", replicas=0)
     first.stop()
     assert "--store sqlite: this manager's store is in etcd" in first.startup_error(

@@ -5,6 +5,7 @@ import os
 import shutil
 import signal
 import socket
+import struct
 import subprocess
 import sys
 from random import Random
@@ -69,6 +70,12 @@ def held_move(one, two):
     return run
 
 
+def acl_with_reader(uid):
+    """Return a POSIX ACL in the kernel's format. The tags are owner, user, group, mask, others."""
+    entries = [(0x01, 6, -1), (0x02, 4, uid), (0x04, 0, -1), (0x10, 4, -1), (0x20, 0, -1)]
+    return struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in entries)
+
+
 def describe(root):
     fields = "%P %y %m %U %G %n %l %T@\\0"
     command = ["find", root, "!", "-name", "starts", "!", "-type", "s", "-printf", fields]
@@ -92,6 +99,9 @@ def test_move_keeps_files_owners_and_source_and_can_be_repeated(one, two):
     (source / "sparse").touch(0o600)
     os.truncate(source / "sparse", 64 << 20)
     os.mkfifo(source / "fifo")
+    attributes = {"system.posix_acl_access": acl_with_reader(12345), "user.origin": b"upload"}
+    for name, value in attributes.items():
+        os.setxattr(source / "sparse", name, value)
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(str(source / "socket"))
     if user:
@@ -102,6 +112,7 @@ def test_move_keeps_files_owners_and_source_and_can_be_repeated(one, two):
     wait_starts(two, "db", "one", "two")
     assert describe(target) == describe(source)
     assert (target / "hard").read_bytes() == content
+    assert {name: os.getxattr(target / "sparse", name) for name in attributes} == attributes
     assert listed(one, "db") == {"two": "current", "one": "stale"}
     assert 3 << 20 < listed(one, "db", "Bytes")["two"] < 4 << 20
     errors = refusal(one, "data", "move", "db.1", "one")
@@ -272,6 +283,9 @@ def test_directory_can_be_a_new_file_system(one, two):
         ctl(one, "data", "move", "disk.1", "one")
 
         wait_starts(one, "disk", "one", "two", "one")
+        ctl(one, "service", "stop", "disk")
+        assert "has its own disk" in refusal(one, "data", "rename", "disk.1", "other.1")
+        assert (directory(one, "disk") / "starts").exists()
 
 
 @pytest.mark.skipif(os.getuid() != 0, reason="requires root")

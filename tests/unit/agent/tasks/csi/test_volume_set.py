@@ -115,6 +115,21 @@ async def test_volume_is_mounted_and_released(
         assert ["NodeUnpublishVolume", "NodeUnstageVolume"] == node.driver.calls[-2:]
 
 
+@pytest.mark.parametrize(
+    ("options", "expected"), [({"has_controller": False}, ["dirs"]), ({"has_node": False}, [])]
+)
+async def test_plugin_is_reported_only_if_it_has_the_node_service(
+    tmp_path: Path, options: dict[str, bool], expected: list[str]
+) -> None:
+    description = api.NodeDescription()
+    async with (
+        CsiDriver(tmp_path / "storage", tmp_path / "csi.sock", **options) as driver,
+        Node(driver, tmp_path).running() as volumes,
+    ):
+        await volumes.describe(description)
+    assert expected == [info.plugin_name for info in description.csi_info]
+
+
 async def test_volume_in_use_is_not_unmounted(node: Node) -> None:
     data, other = attach(node.driver, "data"), attach(node.driver, "other")
     async with node.running() as volumes:

@@ -137,10 +137,10 @@ class Cluster:
 
 
 @asynccontextmanager
-async def cluster(path: Path) -> AsyncIterator[Cluster]:
+async def cluster(path: Path, **options: Any) -> AsyncIterator[Cluster]:
     """Provide a cluster with a running plugin but no leader."""
     async with (
         Store(MemoryBackend(), SystemClock()) as store,
-        CsiDriver(path, path / "csi.sock") as driver,
+        CsiDriver(path, path / "csi.sock", **options) as driver,
     ):
         yield Cluster(store, driver)

@@ -75,6 +75,24 @@ async def test_volume_is_attached_and_detached_with_task(
         assert [] == env.attached()
 
 
+@pytest.mark.parametrize(
+    ("options", "volume_id", "attached"),
+    [({"has_node": False}, "vol-data", ["csi-n1"]), ({"has_controller": False}, "data", [])],
+    ids=["controller", "node"],
+)
+async def test_plugin_may_provide_only_one_service(
+    tmp_path: Path, options: dict[str, bool], volume_id: str, attached: list[str]
+) -> None:
+    data = volume()
+    async with cluster(tmp_path, **options) as env:
+        await env.add(node(), data, task(data))
+        async with env.leading():
+            await env.wait_states(data, n1=State.PUBLISHED)
+        current = env.volume(data)
+        assert current is not None
+        assert (volume_id, attached) == (current.volume_info.volume_id, env.attached())
+
+
 async def test_volume_stays_published_across_task_restart(env: Cluster) -> None:
     data = volume()
     first = task(data)
