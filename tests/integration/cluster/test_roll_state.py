@@ -1,11 +1,16 @@
-"""What `swarmctl node roll` stores in a real manager: its lock, and the mark of a reboot."""
+"""A roll's lock and mark of a reboot in a real manager, and the environment of its command."""
+
+import asyncio
+import os
+import shlex
 
 import pytest
 
 from swarmd.common.concurrency import background
 from swarmd.ctl.client.connection import connect
 from swarmd.ctl.client.resolve import local_node_id
-from swarmd.ctl.servers.roll import draining
+from swarmd.ctl.remote.shell import Shell
+from swarmd.ctl.servers.roll import draining, hosts
 from swarmd.ctl.servers.roll.position import Lock, LockLostError, Stored, require_unlocked
 from swarmd.ctl.settings import Settings
 from swarmd.errors import FailedPreconditionError
@@ -45,6 +50,30 @@ async def test_lock_has_one_holder_at_a_time(control):
     assert (await Stored.read(control)).position.finished == ["a"]
     await second.delete()
     assert await Stored.read(control) is None
+
+
+async def test_retirement_is_refused_during_a_roll(node, control):
+    lock = Lock(control, Position("job"), None)
+    await lock.save()
+    async with background(lock.defend()):
+        result = await asyncio.to_thread(node.ctl_process, "node", "retire", "--yes", "self")
+    await lock.delete()
+    assert result.returncode == 1
+    assert "another roll is running" in result.stderr
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="requires root")
+async def test_command_of_a_roll_suspends_needrestart(tmp_path):
+    class PrivateShell(Shell):
+        """Keeps the roll's files out of the host's /run."""
+
+        async def run(self, script, **options):
+            private = ("unshare", "--mount", "sh", "-ec", f"mount -t tmpfs tmpfs /run\n{script}")
+            return await super().run(shlex.join(private), **options)
+
+    command = f"printenv NEEDRESTART_SUSPEND >{tmp_path}/value"
+    await hosts.run(PrivateShell(None), "the command", command, "key")
+    assert (tmp_path / "value").read_text() == "1\n"
 
 
 @pytest.mark.parametrize(

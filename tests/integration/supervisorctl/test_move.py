@@ -6,6 +6,9 @@ from subprocess import PIPE, STDOUT
 import psutil
 import pytest
 
+from swarmd.api.protos.deployments_pb2 import ListDeploymentsRequest
+from swarmd.ctl.client.connection import connect
+from swarmd.ctl.settings import Settings
 from swarmd.state.mirror import read_report
 from swarmd.state.state_dir import StateDir
 from tests.support.apps.supervisor_site import MAIN, SLEEP, SLOW, Site
@@ -129,6 +132,17 @@ def test_old_supervisord_runs_again_after_a_failure(site, code):
     assert output.endswith("The move failed, so supervisord runs the programs again\n")
     site.wait(web="RUNNING", worker="RUNNING")
     assert site.node.task_processes() == {}
+
+
+@pytest.mark.parametrize(("flags", "seconds"), [("", 122), ("--timeout=90", 90)])
+async def test_programs_get_two_minutes_plus_the_longest_startsecs(site, flags, seconds):
+    site.programs(web=f"{SLEEP}startsecs=2", worker=f"{SLEEP}startsecs=1")
+    site.start_supervisord()
+    site.settle()
+    site.deploy(flags)
+    async with connect(Settings(str(site.node.socket))) as control:
+        response = await control.deployments.ListDeployments(ListDeploymentsRequest())
+    assert [deployment.timeout_seconds for deployment in response.deployments] == [seconds]
 
 
 def test_swarmd_keeps_running_if_supervisord_cannot_return(site):

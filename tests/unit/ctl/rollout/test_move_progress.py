@@ -1,4 +1,4 @@
-"""The progress lines of a drain."""
+"""The progress lines of a drain, and how long it waits for a replacement."""
 
 import pytest
 
@@ -40,3 +40,15 @@ async def test_line_names_the_current_step(monkeypatch, capsys, old, new, expect
     monkeypatch.setattr(moves, "list_all", list_nodes)
     await moves._Follower(None, [moves._Move(slot[0])], (), quiet=False)._poll()
     assert f"[0/1] db.1: {expected}\n" == capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("drain_timeout", "seconds"), [("1m", 600), ("1h", 3600)])
+def test_replacement_gets_the_drain_timeout_but_at_least_ten_minutes(drain_timeout, seconds):
+    old = task("old", State.SHUTDOWN, State.SHUTDOWN, "a")
+    new = task("new", State.STARTING, State.RUNNING, "b")
+    new.service_annotations.labels["swarmd.drain-timeout"] = drain_timeout
+    move, outcome = moves._Move(old), moves.Outcome(moves.State.MOVING, successor=new)
+    verdicts = [
+        move.is_hopeless(outcome, [old, new], 100 + age) for age in (0, seconds - 1, seconds)
+    ]
+    assert [False, False, True] == verdicts

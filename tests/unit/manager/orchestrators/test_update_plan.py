@@ -1,5 +1,6 @@
 """Planning of rolling updates, without a store."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -113,6 +114,17 @@ def test_late_failure_report_uses_host_time():
     harness.report(1, State.FAILED, failed_at)
     harness.observe(new, 1)
     assert Update.PAUSED == new.step(harness.now).verdict.state
+
+
+@pytest.mark.parametrize(("seconds", "expected"), [(34, Update.PAUSED), (36, Update.COMPLETED)])
+def test_local_restart_counts_until_30_seconds_after_the_monitor_period(seconds, expected):
+    harness = UpdateHarness(2, parallelism=0, monitor=times.duration(5))
+    harness.update_all(harness.rollout())
+    harness.now += seconds  # without a leader
+    harness.report(1, State.RUNNING)
+    conditions.set_local_restarts(harness.slots[1][-1].status, 1)
+    new = harness.rollout(observing_since=harness.now)
+    assert expected == new.step(harness.now + 5).verdict.state
 
 
 def test_manager_time_is_used_if_host_clock_went_back():

@@ -238,6 +238,15 @@ async def test_invalid_canaries_are_rejected(plane, new, count, message):
         await plane.canary(new, count)
 
 
+async def test_canary_cannot_change_the_networks(plane):
+    network, new = builders.network("back"), spec(version=2, replicas=3, image="nginx")
+    new.task.networks.add(target=network.id)
+    await plane.create(network)
+    await plane.apply(spec(replicas=3, image="nginx"))
+    with pytest.raises(InvalidArgumentError, match="cannot change the networks"):
+        await plane.canary(new)
+
+
 async def test_canary_waits_for_an_unfinished_update(plane):
     await plane.apply(spec(replicas=3))
     await plane.apply(spec(version=2, replicas=3))
