@@ -93,6 +93,8 @@ def test_status_and_doctor_name_the_obstacle(net: Lan, tmp_path: Path):
         assert [finding["severity"] for finding in doctor(node)] == ["skipped"]
         assert "proxy" not in cluster.ctl("status")
         cluster.create("web", "shop.internal")
+        for result in (node.swarmd("status", "--check"), node.swarmd("status", "web")):
+            assert (result.returncode, "the proxy is not enabled" in result.stdout) == (4, True)
 
         assert too_old in cluster.fails("proxy", "enable")
         assert too_old in doctor(node)[0]["message"]

@@ -405,6 +405,9 @@ def test_location_for_another_server_repeats_no_post(cluster, set_include, tmp_p
     [
         "/stream?text/event-stream;charset=utf-8",
         "/stream?application/x-ndjson",
+        "/stream?multipart/x-mixed-replace;boundary=frame",
+        "/stream?application/grpc-web+proto",
+        "/stream?application/connect+json",
         "/stream?text/plain --data prompt",
         "/header?X-Accel-Buffering=no",
     ],

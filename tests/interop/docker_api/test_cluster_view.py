@@ -189,6 +189,28 @@ def test_host_process_has_events_and_an_exit_code(manager, node):
         events.close()
 
 
+def test_wait_reports_no_exit_code_if_the_task_is_removed(manager):
+    service = deploy(manager, manager, image="host")
+    (task,) = manager.running(service)
+    with APIClient(address(manager), version="auto") as client:
+        response = client.post(f"{client.base_url}/containers/{task}/wait", stream=True)
+        manager.call("RemoveTask", api.RemoveTaskRequest(task_id=task))
+        assert -1 == response.json()["StatusCode"]
+    manager.remove_service(service)
+
+
+def test_config_replaces_the_hosts_file_of_a_container_with_a_published_port(manager, tmp_path):
+    (tmp_path / "hosts").write_text("192.0.2.7 own")
+    docker(manager, "config", "create", "hosts", str(tmp_path / "hosts"))
+    service = deploy(manager, manager, "--publish=80", "--config=source=hosts,target=/etc/hosts")
+    (task,) = manager.tasks(service)
+    container = task.status.container.container_id
+    assert "192.0.2.7 own" == docker(manager, "exec", container, "cat", "/etc/hosts")
+    # After a conflict of mounts, the container would run with the engine's resolv.conf.
+    assert "127.0.0.11" not in docker(manager, "exec", container, "cat", "/etc/resolv.conf")
+    manager.remove_service(service)
+
+
 def test_info_and_version_describe_the_node(manager, node):
     with APIClient(address(node), version="auto") as client:
         info, version = client.info(), client.version()
