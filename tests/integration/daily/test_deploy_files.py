@@ -139,6 +139,9 @@ def test_command_moves_to_a_file(node, shell):
     assert "PYTHONUNBUFFERED=1" in shell.run("logs bot")
     assert shell.run("logs web") == ""
     assert "stack/shop or service/shop" in shell.run("stop shop", 1)
+    assert shell.run("logs shop") == ""  # The stack's bot has printed a line.
+    assert shell.run("exec shop pwd") == f"{shell.directory}\n"
+    assert "shop_" not in shell.run("explain shop")
     shell.run("stop stack/shop")
     shell.run("status service/shop")
     shell.run("start shop -- sleep 3d")

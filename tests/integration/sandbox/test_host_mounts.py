@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
+from swarmd.api.runtime import capabilities
 from tests.support.nodes.sandbox import ctl, open_directory
 from workers.agent.executors.supervisor import directories
 
@@ -56,6 +57,8 @@ def test_single_protections_leave_the_rest_alone(create, area, tmp_path):
     expected = {area: "-w", tmp_path: "--", "/dev/kmsg": "--", f"/proc/{os.getpid()}": "r-"}
     assert expected == service.access(expected)
     assert "denied\n" == service.shell('mknod "$1/zero" c 1 5 || echo denied', area)
+    bounding = int(service.shell("grep CapBnd /proc/self/status").split()[1], 16)
+    assert {"CAP_MKNOD", "CAP_SYS_RAWIO"}.isdisjoint(capabilities.names(bounding))
 
 
 def test_missing_path_rejects_the_task(create, area):

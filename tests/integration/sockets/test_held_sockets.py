@@ -7,6 +7,8 @@ import shlex
 import signal
 import socket
 import stat
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -142,6 +144,22 @@ def test_socket_keeps_its_runtime_directory(site):
     assert ("2 0", inode, "www-data") == (ask(path), path.stat().st_ino, path.group())
     site.ctl("service rm web")
     wait(lambda: not path.parent.exists(), "the directory's removal")
+
+
+@as_root
+def test_socket_is_bound_through_proc_without_the_right_to_chroot(tmp_path):
+    path = tmp_path / "run/web.sock"
+    path.parent.mkdir()
+    os.chown(tmp_path, 1234, 1234)
+    code = """import socket, sys
+from workers.agent.executors.supervisor.plugin.socket_file import SocketFile
+SocketFile(listener := socket.socket(socket.AF_UNIX), sys.argv[1])
+print(listener.getsockname())
+"""
+    command = ["setpriv", "--bounding-set=-sys_chroot", sys.executable, "-c", code]
+    name = subprocess.check_output([*command, path], text=True).strip()
+    assert Path(name).match("/proc/self/fd/*/web.sock")
+    assert path.is_socket()
 
 
 @as_root
