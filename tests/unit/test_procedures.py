@@ -16,7 +16,7 @@ from tests.support.paths import ROOT
 SUITES = {
     "cluster/maintenance.md": ["procedures", "rolls/reboots", "rolls/steps", "upgrade"],
     "cluster/tutorial.md": ["examples/growth", "tutorial"],
-    "features/backup.md": ["database", "procedures", "upgrade"],
+    "features/backup.md": ["database", "examples/pages", "procedures", "upgrade"],
     "server/from-supervisord.md": ["programs", "supervisor_package", "supervisor_site"],
     "server/install.md": ["installation"],
     "server/upgrade.md": ["examples/pages", "upgrade"],

@@ -273,8 +273,8 @@ class ServiceOptions:
         "swarmd.min-uptime",
         option_types.TIMEOUT,
         Scope.SERVICE,
-        "Time after which a task has started successfully. A later exit is not part of a crash"
-        " loop, and a later exit with 0 does not fail an update",
+        "Time after which a task has started successfully. A later exit does not increase the"
+        " restart delay, and a later exit with 0 does not fail an update",
         example="1s",
         feature=LIFECYCLE_FEATURE,
         traits=Trait.NONE,

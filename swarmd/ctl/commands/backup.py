@@ -78,7 +78,8 @@ async def backup(
     """Back up the cluster to an encrypted file
 
     The backup contains all objects, including secrets, join tokens and the root CA key. Without a
-    passphrase, it is encrypted with a new recovery key that is displayed only once.
+    passphrase, it is encrypted with a new recovery key that is displayed only once, on standard
+    error.
 
     With --include-uploads, the exit status is 1 if the backup was written without an upload that a
     service uses, because no reachable manager has it.

@@ -22,8 +22,11 @@ from tests.packages.examples.steps import (
     fetch,
     no_failed_requests,
 )
+from tests.packages.procedures import BACKUP
 from tests.support.manual.doc_page import DocPage
 from tests.support.paths import ROOT
+
+BACKUP_FILES = ("cluster.backup", "data.tar")
 
 
 def reboot(cloud, server):
@@ -145,6 +148,26 @@ class TestShop:
             server.check(f"cd /srv/dist; {upgrade}")
         assert server.check(release) != old
         assert server.check(processes) == running
+
+    def test_restore_on_a_server_with_another_name(self, cloud, installed, servers, server):
+        (create, _), (restore,) = BACKUP.blocks("Create a"), BACKUP.blocks("Restore the state")
+        copy, unpack = BACKUP.blocks("Copy the data directories")
+        confirm, _ = DocPage("server/data.md").blocks("Data directories")[-1].splitlines()
+        server.check("cd /; swarmd start clock -- sleep 1d")
+        # The state is newer than the copy of the data, so that copy has to be confirmed.
+        (key,) = re.findall(r"SWMBKP-1-\S+", server.check(f"cd /root; {copy}{create}"))
+        files = {name: (server.tree / "root" / name).read_bytes() for name in BACKUP_FILES}
+        cloud.destroy(server)
+
+        server = servers[0] = cloud.add_server("replacement", ADDRESS, installed)
+        for name, content in files.items():
+            (server.tree / "root" / name).write_bytes(content)
+        server.check(GUIDE["Start the programs"][0])
+        server.check(f"cd /root; {unpack}echo {key} | {restore}")
+        server.wait("swarmd status --check clock", 60)
+        server.check(confirm.replace("shop_db", "shop_redis"))
+        cloud.client.wait(f"""{SITE} | grep '"shipped":2'""", 120)
+        assert server.check("systemctl is-enabled swarmd") == "enabled"
 
     def test_every_section_was_run(self, server):
         assert ONE_SERVER.unread | GUIDE.unread == set()
