@@ -40,7 +40,7 @@ class Shop:
         stack = stack.replace("schedule:", f"writable_path: {path}/repo, schedule:")
         (path / "compose.yml").write_text(stack)
         (path / "restic.env").write_text(f"RESTIC_REPOSITORY={path}/repo\nRESTIC_PASSWORD=x\n")
-        self.run("set -a; . ./restic.env; restic init --no-cache; chown -R www-data repo")
+        self.run("install -d -o www-data repo")
 
     def run(self, script, user=None):
         environment = self.node.environment | {"PATH": f"{Path(sys.executable).parent}:/usr/bin"}
