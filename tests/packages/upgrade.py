@@ -137,7 +137,7 @@ def switch_version(cloud, servers, commands, version):
 
 
 def test_old_version_runs_its_tutorial_with_a_role(cloud, servers, node1, old_source):
-    tutorial = (old_source / "docs/KEEP").read_text()
+    tutorial = (old_source / "docs/getting-started/tutorial.md").read_text()
     create_web, _ = code_blocks(tutorial, "2.")
     save_token, join, scale = code_blocks(tutorial, "5.")
     create_project, code, stack, deploy = code_blocks(tutorial, "6.")
