@@ -128,7 +128,8 @@ def switch_version(cloud, servers, commands, version):
     with no_failed_requests(cloud):
         for server in sorted(servers, key=lambda server: server.tree.name == leader):
             server.check(commands)
-            server.wait(HAS_THREE_MANAGERS)
+            # An old version's status can report the quorum later than its list of nodes.
+            server.wait(f"swarmd status && {HAS_THREE_MANAGERS}")
             status = json.loads(server.check("swarmd status --json"))
             assert status["versions"]["swarmd"] == version
             check_role(server)
