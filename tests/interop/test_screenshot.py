@@ -22,4 +22,4 @@ def test_screenshot_is_taken_from_the_example(tmp_path):
     file = tmp_path / "dashboard.png"
     result = CliRunner().invoke(screenshot.main, [str(file)], catch_exceptions=False)
     assert 0 == result.exit_code, result.output
-    assert width(ROOT / "docs/operations/dashboard.png") == width(file)
+    assert width(ROOT / "docs/server/dashboard.png") == width(file)
