@@ -24,7 +24,7 @@ from swarmd.api.lifecycle import task_restarts
 
 PIPE: Final = "started"
 _REPORT: Final = f"echo >{PIPE}"
-_SCRIPT: Final = f"{_REPORT} && exec {SLEEP}"
+SCRIPT: Final = f"{_REPORT} && exec {SLEEP}"
 _MANUAL: Final = "autostart=false"
 _WORKERS: Final = 8
 _PROCESSES: Final = 200
@@ -34,8 +34,8 @@ _OUTPUT_MB: Final = 200
 _LISTINGS: Final = 5
 _LINE: Final = "x" * 99
 
-Results = Iterator[tuple[str, float | None, float]]
-"""The name, target ratio and seconds of each measurement."""
+Results = Iterator[tuple[str, float]]
+"""The name and the seconds of each measurement."""
 
 
 class Cases:
@@ -51,26 +51,26 @@ class Cases:
     def daily(self) -> Results:
         """Start, list, restart and edit a server and its workers."""
         manager, count = self._manager, _WORKERS * self._scale
-        web, worker = Program("web", _SCRIPT), Program("worker", _SCRIPT, count)
+        web, worker = Program("web", SCRIPT), Program("worker", SCRIPT, count)
         self._edit(web, worker)
         for name, action, reports in (
             (f"Start {count + 1} processes", manager.apply, count + 1),
             ("Restart one program", partial(manager.control, "restart", web), 1),
         ):
             seconds = self._time(action, reports)
-            yield name, 1.0, seconds
-            yield f"{name}, beyond startsecs", None, seconds - _STARTSECS
+            yield name, seconds
+            yield f"{name}, beyond startsecs", seconds - _STARTSECS
         seconds = self._time(lambda: manager.control("restart", worker), count)
-        yield f"Restart {count} workers", 1.0, seconds
-        self._edit(replace(worker, script=f"true && {_SCRIPT}"))
-        yield "Edit their command and apply", 1.0, self._time(manager.apply, count)
+        yield f"Restart {count} workers", seconds
+        self._edit(replace(worker, script=f"true && {SCRIPT}"))
+        yield "Edit their command and apply", self._time(manager.apply, count)
         listings = [self._time(manager.list_processes, 0) for _ in range(_LISTINGS)]
-        yield "List them", 0.75, statistics.median(listings)
+        yield "List them", statistics.median(listings)
 
     def output(self) -> Results:
         """Write lines as quickly as the manager reads them."""
         size = _OUTPUT_MB * self._scale
-        script = f"{_REPORT} && yes {_LINE} | head -c {size}MB && {_SCRIPT}"
+        script = f"{_REPORT} && yes {_LINE} | head -c {size}MB && {SCRIPT}"
         for name, suffix, settings in (
             ("writer", "", ()),
             ("logger", " to stdout_logfile", ("stdout_logfile=%(here)s/out.log",)),
@@ -80,32 +80,32 @@ class Cases:
             reader = [self._manager.supervisord().pid]
             before = cpu_seconds(reader)
             first, last, _ = self._observe(start, 2)
-            yield f"Write {size:,} MB{suffix}", 0.8, last
-            yield f"Write {size:,} MB{suffix}, without the start", None, last - first
-            yield f"Write {size:,} MB{suffix}, the reader's CPU", 0.4, cpu_seconds(reader) - before
+            yield f"Write {size:,} MB{suffix}", last
+            yield f"Write {size:,} MB{suffix}, without the start", last - first
+            yield f"Write {size:,} MB{suffix}, the reader's CPU", cpu_seconds(reader) - before
             os.sync()  # Keep the writeback out of the next case.
 
     def crash(self) -> Results:
         """Kill a program that has been running for a while."""
-        yield "Crash until executing", 0.1, self._crash("crash", has_overlay=False)
+        yield "Crash until executing", self._crash("crash", has_overlay=False)
         if self._overlay:
             seconds = self._crash("attached", has_overlay=True)
-            yield "Crash until executing, with an overlay network", 0.25, seconds
+            yield "Crash until executing, with an overlay network", seconds
             seconds = self._crash("private", has_overlay=True, is_private=True)
-            yield "Crash until executing, with a private network", 0.25, seconds
+            yield "Crash until executing, with a private network", seconds
 
     def many(self) -> Results:
         """Start many processes."""
         count = _PROCESSES * self._scale
-        start = self._add(Program("many", _SCRIPT, count, (_MANUAL,)))
-        yield from self._burst(f"Start {count:,} processes", 0.8, start, count)
+        start = self._add(Program("many", SCRIPT, count, (_MANUAL,)))
+        yield from self._burst(f"Start {count:,} processes", start, count)
 
     def services(self) -> Results:
         """Deploy many programs of one process each."""
         count = _SERVICES * self._scale
-        self._add(Program("stopped", _SCRIPT, 1, (_MANUAL,)))
-        self._edit(*(Program(f"app{number}", _SCRIPT) for number in range(count)))
-        yield from self._burst(f"Deploy {count:,} services", 1.0, self._manager.apply, count)
+        self._add(Program("stopped", SCRIPT, 1, (_MANUAL,)))
+        self._edit(*(Program(f"app{number}", SCRIPT) for number in range(count)))
+        yield from self._burst(f"Deploy {count:,} services", self._manager.apply, count)
 
     def failure(self) -> Results:
         """Check that a program that exits within `startsecs` fails the command."""
@@ -117,7 +117,7 @@ class Cases:
         try:
             self._manager.control("restart", program)
         except subprocess.CalledProcessError:
-            yield "Fail the restart of a broken program", None, time.monotonic() - begin
+            yield "Fail the restart of a broken program", time.monotonic() - begin
         else:
             raise AssertionError("the restart of a broken program succeeded")
 
@@ -142,33 +142,35 @@ class Cases:
         self._manager.apply()
         return partial(self._manager.control, "start", program)
 
-    def _burst(self, name: str, target: float, action: Callable[[], None], count: int) -> Results:
+    def _burst(self, name: str, action: Callable[[], None], count: int) -> Results:
         before = self._manager.total_cpu_seconds()
         _, executing, running = self._observe(action, count)
-        yield f"{name}, until executing", target, executing
-        yield f"{name}, until running", None, running
-        yield f"{name}, CPU time", None, self._manager.total_cpu_seconds() - before
+        yield f"{name}, until executing", executing
+        yield f"{name}, until running", running
+        yield f"{name}, CPU time", self._manager.total_cpu_seconds() - before
 
     def _observe(self, action: Callable[[], None], reports: int) -> tuple[float, float, float]:
         """Return the seconds until the first report, the last one, and the command's end."""
         with ThreadPoolExecutor() as pool:
             begin = time.monotonic()
             command = pool.submit(action)
-            first, last = self._wait_for(1), self._wait_for(reports - 1)
+            first, last = wait_for_reports(self._pipe, 1), wait_for_reports(self._pipe, reports - 1)
             command.result()
         return first - begin, last - begin, time.monotonic() - begin
 
     def _time(self, action: Callable[[], object], reports: int) -> float:
         begin = time.monotonic()
         action()
-        return self._wait_for(reports) - begin
+        return wait_for_reports(self._pipe, reports) - begin
 
-    def _wait_for(self, reports: int) -> float:
-        while reports:
-            if not select.select([self._pipe], [], [], TIMEOUT)[0]:
-                raise TimeoutError(f"{reports} programs did not start")
-            reports -= len(os.read(self._pipe, reports))
-        return time.monotonic()
+
+def wait_for_reports(pipe: int, reports: int) -> float:
+    """Wait until this many programs have executed, and return the time."""
+    while reports:
+        if not select.select([pipe], [], [], TIMEOUT)[0]:
+            raise TimeoutError(f"{reports} programs did not start")
+        reports -= len(os.read(pipe, reports))
+    return time.monotonic()
 
 
 def _warm_page_cache(directory: Path, megabytes: int) -> None:

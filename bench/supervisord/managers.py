@@ -1,5 +1,6 @@
 """Run the programs of a supervisord.conf under plain supervisord or under swarmd."""
 
+import compileall
 import contextlib
 import ctypes
 import resource
@@ -15,12 +16,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+import click
 import psutil
 import yaml
 from supervisor.xmlrpc import SupervisorTransport
 
 from bench.harness.daemon import TIMEOUT, Daemon, daemon, wait
 from swarmd.system.libc import LIBC
+from tests.support.host.namespaces import CLONE_NEWNET
+from tests.support.paths import ROOT
 
 SLEEP: Final = "sleep 100000"
 _STACK: Final = "shop"
@@ -35,7 +39,15 @@ _ROLES: Final = {  # by a part of the command line
     "supervisord": "supervisord",
     "swarmd run": "parent",
     "sandbox": "sandbox",
+    "PM2": "PM2",
 }
+_DEVICES: Final = b"""\
+link set lo up
+link add lan0 up type veth peer lan1
+link set lan1 up
+address add 192.0.2.1/24 dev lan0
+route add default dev lan0
+"""
 _HEADER: Final = """\
 [supervisord]
 nodaemon=true
@@ -143,7 +155,7 @@ class Endpoint(Supervisord):
         self.node = node
 
     def pids(self) -> list[int]:
-        return _node_pids(self.node)
+        return manager_pids(self.node.home)
 
 
 class Swarmd(Manager):
@@ -179,7 +191,7 @@ class Swarmd(Manager):
         return self._swarmd("status")
 
     def pids(self) -> list[int]:
-        return _node_pids(self.node)
+        return manager_pids(self.node.home)
 
     def ctl(self, *args: str) -> str:
         return run("swarmctl", "--socket", str(self.node.socket), *args)
@@ -215,12 +227,9 @@ def running_swarmd(*, sandbox: bool = False, networks: bool = False) -> Iterator
 
 
 @contextlib.contextmanager
-def running_endpoint(*programs: Program, networks: bool = False) -> Iterator[Endpoint]:
+def running_endpoint(*programs: Program) -> Iterator[Endpoint]:
     """Yield the endpoint of a deployed file with these programs."""
-    with (
-        tempfile.TemporaryDirectory() as directory,
-        daemon(SWARMD_NETWORKS="auto" if networks else "off") as node,
-    ):
+    with tempfile.TemporaryDirectory() as directory, daemon() as node:
         node.start()
         manager = Endpoint(Path(directory), node)
         manager.write(*programs)
@@ -232,14 +241,42 @@ def sleepers(count: int) -> list[Program]:
     return [Program(f"app{number}", f"exec {SLEEP}") for number in range(count)]
 
 
-def _node_pids(node: Daemon) -> list[int]:
+def prepare_host() -> bool:
+    """Compile the source and enter a network namespace. Return whether the latter is permitted."""
+    for package in ("swarmd", "workers"):  # as an installation does
+        compileall.compile_dir(ROOT / package, quiet=1)
+    # Raising supervisord's minfds instead would slow down each of its forks.
+    _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
+    if LIBC.unshare(CLONE_NEWNET):
+        click.echo("Skipping the overlay network, which requires root.", err=True)
+        return False
+    subprocess.run(["ip", "-batch", "-"], input=_DEVICES, check=True)
+    return True
+
+
+def manager_pids(directory: Path) -> list[int]:
+    """Return the processes of the manager that has its files in `directory`, except programs."""
+    return sorted(item.pid for item, command in _family(directory).items() if command != SLEEP)
+
+
+def program_processes(directory: Path) -> list[psutil.Process]:
+    return [item for item, command in _family(directory).items() if command == SLEEP]
+
+
+def _family(directory: Path) -> dict[psutil.Process, str]:
+    """Return the commands of the processes that name the directory, and of their descendants."""
     commands = {
-        process.pid: " ".join(process.info["cmdline"] or ())
+        process: " ".join(process.info["cmdline"] or ())
         for process in psutil.process_iter(["cmdline"])
     }
-    roots = [psutil.Process(pid) for pid, command in commands.items() if str(node.home) in command]
-    family = {item.pid for root in roots for item in (root, *root.children(recursive=True))}
-    return sorted(pid for pid in family if commands.get(pid) != SLEEP)
+    family = {}
+    for root in (process for process, command in commands.items() if str(directory) in command):
+        with contextlib.suppress(psutil.NoSuchProcess):
+            family |= {
+                item: commands.get(item, "") for item in (root, *root.children(recursive=True))
+            }
+    return family
 
 
 def describe(pid: int) -> str:
