@@ -18,8 +18,7 @@ from swarmd.config import NodeConfig, flag_name
 from swarmd.ctl.boot import node_sections
 from swarmd.ctl.command_line.warning import warn
 from swarmd.errors import CannotBootError, InvalidArgumentError
-from swarmd.node.listeners import TCP, check_tls
-from swarmd.rpc.sockets import bind_remote, bind_remote_api, split_host_port
+from swarmd.rpc.sockets import TCP, bind_remote, bind_remote_api, check_tls, split_host_port
 from swarmd.state import locations, supervisords
 from swarmd.state.state_dir import MAX_SOCKET_PATH_BYTES, StateDir
 from swarmd.system.etcd_program import find_etcd

@@ -16,7 +16,6 @@ from swarmd.common import logs
 from swarmd.common.clock import Clock
 from swarmd.config import (
     ENGINE_API_SOCKET,
-    ENGINE_API_TLS_FILES,
     NodeConfig,
     engine_api_sockets,
     user_socket,
@@ -24,10 +23,12 @@ from swarmd.config import (
 from swarmd.errors import CannotBootError
 from swarmd.rpc.socket_files import RETRY_SECONDS, restore_mode, wait_deleted
 from swarmd.rpc.sockets import (
+    TCP,
     SocketUse,
     bind_control,
     bind_remote,
     bind_users,
+    check_tls,
     is_unavailable,
     remove_control,
 )
@@ -35,7 +36,6 @@ from swarmd.system.processes.forks import close_on_fork
 
 log = logs.get_logger(__name__)
 NONE: Final = "none"
-TCP: Final = "tcp://"
 _ENGINE_API: Final = SocketUse("Engine API socket", "--listen-engine-api")
 
 
@@ -172,15 +172,3 @@ class Listeners:
         self._sockets.clear()
         while self._deleted:
             self._deleted.pop().close()
-
-
-def check_tls(address: str, directory: str) -> None:
-    """Require mutual TLS for a TCP address, because any client would get full access."""
-    if not directory:
-        raise CannotBootError(
-            f"--listen-engine-api {address} requires --engine-api-tls, a directory with"
-            f" {', '.join(ENGINE_API_TLS_FILES)}; clients must present a certificate from that CA"
-        )
-    missing = [name for name in ENGINE_API_TLS_FILES if not (Path(directory) / name).is_file()]
-    if missing:
-        raise CannotBootError(f"--engine-api-tls {directory}: {', '.join(missing)} not found")

@@ -5,8 +5,9 @@ from typing import Final
 
 from swarmd.config import NodeConfig, flag_name
 from swarmd.ipc.messages import MANAGER, WORKER
-from swarmd.node.listeners import NONE, TCP
+from swarmd.node.listeners import NONE
 from swarmd.node.plan import NodeFacts
+from swarmd.rpc.sockets import TCP
 
 _ETCD_ONLY: Final = ("heartbeat_tick", "election_tick", "quota_backend_bytes")
 _MANAGER_ONLY: Final = (

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from swarmd.ipc.shutdown import SHUTDOWN_SIGNAL
-from swarmd.supervision.exits import wait_for_exit
+from swarmd.supervision.child import wait_for_exit
 
 _DUPLICATE_SIGNAL_SECONDS: Final = 0.25
 """Signals within this interval count as one, because `timeout` and terminals can send two."""

@@ -13,8 +13,10 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
+from swarmd.config import ENGINE_API_TLS_FILES
 from swarmd.errors import CannotBootError
 
+TCP: Final = "tcp://"
 WILDCARD_HOSTS: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - only compared
 _BACKLOG: Final = 4096
 _MAX_PATH_BYTES: Final = 107  # sun_path has 108 bytes, including the terminating NUL
@@ -275,3 +277,15 @@ def user_name(uid: int) -> str:
     except KeyError:
         return f"UID {uid}"
     return name if name.isascii() and name.isprintable() else f"UID {uid}"
+
+
+def check_tls(address: str, directory: str) -> None:
+    """Require mutual TLS for a TCP address, because any client would get full access."""
+    if not directory:
+        raise CannotBootError(
+            f"--listen-engine-api {address} requires --engine-api-tls, a directory with"
+            f" {', '.join(ENGINE_API_TLS_FILES)}; clients must present a certificate from that CA"
+        )
+    missing = [name for name in ENGINE_API_TLS_FILES if not (Path(directory) / name).is_file()]
+    if missing:
+        raise CannotBootError(f"--engine-api-tls {directory}: {', '.join(missing)} not found")

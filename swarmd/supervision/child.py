@@ -8,13 +8,14 @@ from collections.abc import Callable, Mapping
 from typing import Protocol
 
 from swarmd.common import logs
+from swarmd.common.concurrency import wait_readable
 from swarmd.ipc import messages
 from swarmd.ipc.messages import BadMessageError, Down, Up
 from swarmd.ipc.pipe import LineReader, LineWriter
 from swarmd.supervision.command import Command, import_error, worker_environment
-from swarmd.supervision.exits import wait_for_exit
 from swarmd.supervision.template import ForkedProcess, Template
 from swarmd.supervision.worker_restarts import Limits
+from swarmd.system import libc
 from swarmd.system.processes import starvation
 from swarmd.system.processes.forks import close_on_fork
 
@@ -149,3 +150,18 @@ class Process:
             log.warning("ignored a message from a subprocess", extra=logs.fields(reason=error))
             return
         self._on_message(message)
+
+
+async def wait_for_exit(pid: int) -> None:
+    """Wait on a pidfd until the process exits. Return immediately if it does not exist.
+
+    The PID of a child cannot be reused until the child is reaped.
+    """
+    try:
+        descriptor = libc.pidfd_open(pid)
+    except ProcessLookupError:
+        return
+    try:
+        await wait_readable(descriptor)
+    finally:
+        os.close(descriptor)

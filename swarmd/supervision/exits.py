@@ -1,29 +1,9 @@
-"""Wait for processes to exit, and describe how they exited."""
+"""Describe how processes have exited."""
 
 import contextlib
-import os
 import re
 import signal
 from typing import Final
-
-from swarmd.common.concurrency import wait_readable
-from swarmd.system import libc
-
-
-async def wait_for_exit(pid: int) -> None:
-    """Wait on a pidfd until the process exits. Return immediately if it does not exist.
-
-    The PID of a child cannot be reused until the child is reaped.
-    """
-    try:
-        descriptor = libc.pidfd_open(pid)
-    except ProcessLookupError:
-        return
-    try:
-        await wait_readable(descriptor)
-    finally:
-        os.close(descriptor)
-
 
 _FRAME: Final = re.compile(r'\s*File "(.+)", line (\d+)')
 

@@ -1,6 +1,8 @@
 """Help, version, completion and error handling of the root command."""
 
 import errno
+import subprocess
+import sys
 
 import pytest
 from click.testing import CliRunner
@@ -61,3 +63,11 @@ def test_permission_error_of_the_system_node_does_not_suggest_a_personal_one(mon
 
     monkeypatch.setattr(NodeReport, "read", deny)
     assert invoke("status").endswith("run this as that user (sudo)\n")
+
+
+def test_starting_the_node_does_not_load_the_parent_process():
+    code = (
+        "import sys, swarmd.cli.service, swarmd.cli.unit\n"
+        "print([name for name in ('asyncio', 'swarmd.node') if name in sys.modules])"
+    )
+    assert "[]\n" == subprocess.check_output([sys.executable, "-c", code], text=True)
