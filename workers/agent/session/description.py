@@ -40,8 +40,10 @@ class Describer:
         description = api.NodeDescription()
         description.CopyFrom(self._host)
         description.resources.generic.extend(self._generic)
-        await self._add_engines(description)
-        if version := await asyncio.to_thread(_etcd_version, self._store):
+        version, _ = await asyncio.gather(
+            asyncio.to_thread(_etcd_version, self._store), self._add_engines(description)
+        )
+        if version:
             description.engine.plugins.add(type=QUORUM_PLUGIN, name=f"etcd-{version}")
         kinds.describe(description)
         description.engine.labels.update(self._labels)

@@ -186,9 +186,10 @@ class Runtime:
     async def describe(self, node: api.NodeDescription) -> None:
         """Add the engines, volume plugins, networks and outages to a node description."""
         self._outages.describe(node)
-        await self._engines.describe(node)
+        networks = api.NodeDescription()  # Kept apart, so that the order of the plugins is fixed.
+        await asyncio.gather(self._engines.describe(node), self._networks.describe(networks))
         await self._volumes.describe(node)
-        await self._networks.describe(node)
+        node.MergeFrom(networks)
 
     async def configure(self, node: api.Node) -> None:
         await self._networks.configure(node)
