@@ -115,6 +115,7 @@ class WriteBehind(Generic[V]):
         async with background(self._monitor()):
             while True:
                 await self._wake.wait()
+                await asyncio.sleep(0)  # A task that started with the change can share its sync.
                 self._wake.clear()
                 await self._attempt()
                 if self.problem:

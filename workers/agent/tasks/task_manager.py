@@ -237,7 +237,7 @@ class TaskManager:
                 if (step := task_steps.next_step(self.state)) is None:
                     await self._record.next.wait()
                 elif step.call is Call.NOTHING:
-                    self._record.advance(step.state, step.message)
+                    self._advance()
                 else:
                     await first_of(self._run_step(step), self._wait_outdated(step, self.task))
                     self._failures.clear()
@@ -246,6 +246,11 @@ class TaskManager:
         finally:
             self._failures.clear()
             await self._engine.close()
+
+    def _advance(self) -> None:
+        """Take the steps that need no call. Their statuses are then saved with a single sync."""
+        while (step := task_steps.next_step(self.state)) and step.call is Call.NOTHING:
+            self._record.advance(step.state, step.message)
 
     def _publish(self) -> None:
         if not self.state.is_unassigned:
@@ -374,6 +379,7 @@ class TaskManager:
         elif task_steps.is_terminal(state) and self._context.has_lease_lapsed(self.task.id):
             self._record.stop(StopReason.LEASE_EXPIRED)
         self._record.advance(state, message, details)
+        self._advance()
 
     async def _handle_error(self, step: Step, error: BaseException) -> None:
         is_waiting = step.call in (Call.WAIT, Call.WAIT_STOPPED)

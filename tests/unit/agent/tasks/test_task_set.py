@@ -3,6 +3,7 @@
 import pytest
 
 from swarmd import api
+from swarmd.state.task_file import TaskFile
 from tests.fakes.executor import TaskBehaviour
 from tests.support.objects import builders
 from tests.unit.agent.tasks.node import Node, complete, count_states, incremental
@@ -30,6 +31,22 @@ async def test_assignments_add_and_remove_tasks(node) -> None:
         await node.wait_states(RUNNING=1)
         tasks.apply(complete())
         await node.wait_removed(second)
+
+
+async def test_start_waits_for_one_sync_before_each_call(node, monkeypatch) -> None:
+    task, saved, write = make_task(), [], TaskFile.write
+
+    def record(file, batch):
+        if row := batch.get(task.id):
+            saved.append(row.parse().task.status.state)
+        write(file, batch)
+
+    monkeypatch.setattr(TaskFile, "write", record)
+    async with node.running() as tasks:
+        await tasks._db.flush()  # the creation of the file
+        tasks.apply(complete(task))
+        await node.wait_states(RUNNING=1)
+    assert [State.PREPARING, State.STARTING] == [state for state in saved if state < State.RUNNING]
 
 
 async def test_unknown_task_resumes_from_the_manager_status(node) -> None:
