@@ -31,10 +31,15 @@ class Spawner:
     """The zygote's client. The zygote takes memory, so it runs only during a burst."""
 
     def __init__(self) -> None:
+        self._additions = deque([-math.inf], maxlen=BURST_STARTS)
         self._starts = deque([-math.inf], maxlen=BURST_STARTS)
         self._socket: socket.socket | None = None
         self._pidfd = -1  # Unlike a PID, a pidfd cannot come to refer to another process.
         self._retry_at = 0.0 if zygote.SYS_CLONE else math.inf
+
+    def expect_start(self) -> None:
+        """Count a new task. A burst of those lets the zygote fork even the first of them."""
+        self._additions.append(time.monotonic())
 
     def start(self, setup: Setup, descriptors: Descriptors, *init_pipe: int) -> int:
         """Start a child of supervisord and return its PID, or raise OSError.
@@ -77,7 +82,7 @@ class Spawner:
 
     @property
     def _burst_end(self) -> float:
-        return self._starts[0] + _BURST_SECONDS
+        return max(self._additions[0], self._starts[0]) + _BURST_SECONDS
 
     def _receive_pid(self) -> int:
         assert self._socket is not None

@@ -132,6 +132,7 @@ class Tasks:
             process = TaskProcess(self._supervisord.options, settings, self)
             self._groups.add(process)
             self.processes[settings.id] = process
+            self.spawner.expect_start()
             self.on_change(process)
 
     def start(self, task_id: str) -> None:

@@ -67,6 +67,19 @@ def test_zygote_runs_only_during_a_burst(monkeypatch, tmp_path):
     assert (before, [5.0]) == (set(psutil.Process().children()), timers)
 
 
+def test_zygote_forks_the_first_of_many_new_tasks(monkeypatch, tmp_path):
+    monkeypatch.setattr(spawner, "_START_SECONDS", 30.0)
+    monkeypatch.setattr(spawner, "time", SimpleNamespace(monotonic=lambda: 100.0))
+    client, before = spawner.Spawner(), set(psutil.Process().children())
+    for _ in range(spawner.BURST_STARTS):
+        client.expect_start()
+    run_programs(client, 1, tmp_path)
+    (helper,) = set(psutil.Process().children()) - before
+    assert list(spawner.COMMAND) == helper.cmdline()
+    client.close()
+    helper.wait()
+
+
 def run_programs(client, count, directory):
     setup = Setup(*[0] * len(Setup._fields))._replace(
         file="/bin/sh",
