@@ -20,8 +20,8 @@ RECOVERY_TASKS = 50
 def measure(runs: int) -> Iterator[Figure]:
     """Yield each result as it is measured. Quick measurements are the median of `runs` runs."""
     starts, stops = zip(*(_start_and_stop() for _ in range(runs)), strict=True)
-    yield Figure("start to ready, fresh state", statistics.median(starts), "s", 1.5)
-    yield Figure("graceful stop of an idle node", statistics.median(stops), "s", 2.0)
+    yield Figure("start to ready, fresh state", statistics.median(starts), "s")
+    yield Figure("graceful stop of an idle node", statistics.median(stops), "s")
     with daemon() as node:
         node.start()
         yield from asyncio.run(_measure_creates(node))
@@ -33,7 +33,7 @@ def measure(runs: int) -> Iterator[Figure]:
         for process in ("manager", "agent"):
             durations = [node.kill(process) for _ in range(runs)]
             name = f"killed {process} to ready, {RECOVERY_TASKS} tasks"
-            yield Figure(name, statistics.median(durations), "s", 1.5)
+            yield Figure(name, statistics.median(durations), "s")
     with daemon() as node:
         node.start()
         elapsed = asyncio.run(_run_tasks(node, TASKS))
@@ -66,8 +66,8 @@ async def _measure_creates(node: Daemon) -> list[Figure]:
     percentiles = statistics.quantiles(latencies, n=100)
     return [
         Figure("sequential CreateService", 1000 * CREATES / sum(latencies), "1/s"),
-        Figure("… p50", percentiles[49], "ms", 3.0),
-        Figure("… p99", percentiles[98], "ms", 8.0),
+        Figure("… p50", percentiles[49], "ms"),
+        Figure("… p99", percentiles[98], "ms"),
     ]
 
 

@@ -4,8 +4,8 @@ Usage: python -m bench.cluster.dead_node [--runs 5] [--json]
 
 Each cluster has a manager and two real workers in network namespaces, with default settings. The
 worker that runs a service's only task is disconnected from the switch, as if it had lost power.
-The result is the time until the manager reports a replacement as running. It has no target, because
-most of it is a deliberate delay. Requires root and the programs that the full test suite uses.
+The result is the time until the manager reports a replacement as running. Most of it is a
+deliberate delay. Requires root and the programs that the full test suite uses.
 """
 
 import contextlib

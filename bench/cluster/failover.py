@@ -22,8 +22,6 @@ from bench.harness.figures import Figure, show
 from bench.harness.managers import Managers, SwarmdManagers, managers
 from bench.harness.writer import Connector, Writer
 
-_FAILOVER_RATIO_TARGET: Final = 0.5
-_HANDOVER_TARGET: Final = 1.0
 _HOST_KILLED: Final = "leader's host killed"
 _DOCKER_KILLED: Final = "Docker's leader killed"
 _WRITES: Final = 500
@@ -32,9 +30,9 @@ _WRITING_SECONDS: Final = 5
 _CLUSTER_SIZE: Final = 3
 
 
-def _summarize(name: str, durations: list[float], target: float | None = None) -> Iterator[Figure]:
-    yield Figure(f"{name}, p50", statistics.median(durations), "s", target)
-    yield Figure(f"{name}, worst of {len(durations)}", max(durations), "s", target)
+def _summarize(name: str, durations: list[float]) -> Iterator[Figure]:
+    yield Figure(f"{name}, p50", statistics.median(durations), "s")
+    yield Figure(f"{name}, worst of {len(durations)}", max(durations), "s")
 
 
 def measure_writes(cluster: Managers) -> Iterator[Figure]:
@@ -69,10 +67,8 @@ def measure_swarmd_failover(cluster: SwarmdManagers, runs: int) -> Iterator[Figu
     """Measure swarmd's failover time for each way of losing the leader."""
     yield from _summarize(_HOST_KILLED, time_failovers(cluster, cluster.kill, runs))
     killed = time_failovers(cluster, cluster.kill_manager_process, runs)
-    yield from _summarize("leader's manager process killed", killed, _HANDOVER_TARGET)
-    yield from _summarize(
-        "leader stopped", time_failovers(cluster, cluster.stop, runs), _HANDOVER_TARGET
-    )
+    yield from _summarize("leader's manager process killed", killed)
+    yield from _summarize("leader stopped", time_failovers(cluster, cluster.stop, runs))
 
 
 def measure_docker_failover(cluster: DockerManagers, runs: int) -> Iterator[Figure]:
@@ -93,7 +89,7 @@ def measure_failover(runs: int, docker_runs: int) -> Iterator[Figure]:
     values = {figure.name: figure.value for figure in figures}
     ours, dockers = (values.get(f"{name}, p50") for name in (_HOST_KILLED, _DOCKER_KILLED))
     if ours and dockers:
-        yield Figure(f"{_HOST_KILLED}, ratio to Docker", ours / dockers, "", _FAILOVER_RATIO_TARGET)
+        yield Figure(f"{_HOST_KILLED}, ratio to Docker", ours / dockers, "")
 
 
 def measure(runs: int, docker_runs: int, sizes: Sequence[int], objects: int) -> Iterator[Figure]:

@@ -22,18 +22,17 @@ class Case:
     tasks: int
     services: int
     constraints: bool
-    target_seconds: float
 
 
 CASES = [
-    Case(1_000, 10_000, 1, constraints=False, target_seconds=0.2),
-    Case(1_000, 10_000, 100, constraints=False, target_seconds=0.2),
-    Case(5_000, 100_000, 10, constraints=True, target_seconds=3),
-    Case(5_000, 100_000, 1_000, constraints=True, target_seconds=3),
+    Case(1_000, 10_000, 1, constraints=False),
+    Case(1_000, 10_000, 100, constraints=False),
+    Case(5_000, 100_000, 10, constraints=True),
+    Case(5_000, 100_000, 1_000, constraints=True),
 ]
 LARGEST = [
-    Case(100_000, 1_000_000, 10, constraints=False, target_seconds=60),
-    Case(100_000, 1_000_000, 100, constraints=True, target_seconds=60),
+    Case(100_000, 1_000_000, 10, constraints=False),
+    Case(100_000, 1_000_000, 100, constraints=True),
 ]
 
 
@@ -88,13 +87,13 @@ def measure(case: Case) -> dict[str, object]:
 def main() -> None:
     cases = CASES + (LARGEST if "--largest" in sys.argv else [])
     rows = []
-    headings = ("nodes", "tasks", "services", "constraints", "seconds", "target")
+    headings = ("nodes", "tasks", "services", "constraints", "seconds")
     print("".join(f"{heading:>12}" for heading in headings))
     for case in cases:
         row = measure(case)
         rows.append(row)
         cells = (case.nodes, case.tasks, case.services, case.constraints, row["seconds"])
-        print("".join(f"{cell!s:>12}" for cell in (*cells, case.target_seconds)), flush=True)
+        print("".join(f"{cell!s:>12}" for cell in cells), flush=True)
     if "--json" in sys.argv:
         print(json.dumps(rows, indent=1))
 

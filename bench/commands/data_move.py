@@ -21,7 +21,6 @@ from tests.integration.data.cluster import create, ctl, directory
 from tests.support.network.networks import NetNode, lan
 from tests.support.servers.ssh import Laptop, Sshd, account
 
-_TARGET_RATIO = 2.0
 _MIB = 1 << 20
 
 
@@ -96,7 +95,7 @@ def measure(runs: int, scale: int) -> Iterator[Figure]:
             title = f"{count:,} files, {count * size / _MIB:,.0f} MiB"
             yield Figure(f"{title}: tar over SSH", theirs, "s")
             yield Figure(f"{title}: data move", ours, "s")
-            yield Figure(f"{title}: ratio", ours / theirs, "times", _TARGET_RATIO)
+            yield Figure(f"{title}: ratio", ours / theirs, "times")
             for role, pid in processes.items():
                 yield Figure(f"{title}: peak memory of the {role}", _peak_mib(pid), "MiB")
                 cpu = psutil.Process(pid).cpu_times()

@@ -40,7 +40,7 @@ def measure(runs: int, mebibytes: int) -> Iterator[Figure]:
         ]
         listing, running = (statistics.median(times) for times in zip(*pairs, strict=True))
         yield Figure("service ls", listing * 1000, "ms")
-        yield Figure("exec true", running * 1000, "ms", hold=round(2 * listing * 1000))
+        yield Figure("exec true", running * 1000, "ms")
 
         pids = {name: node.worker_pid(name) for name in ("manager", "agent")}
         before = {name: _peak_mebibytes(pid) for name, pid in pids.items()}

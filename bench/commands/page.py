@@ -41,7 +41,7 @@ def measure(nodes: int, tasks: int) -> Iterator[Figure]:
         page.open("about:blank")  # exclude the browser's start-up time
         with daemon(SWARMD_ENGINE_ADDR="supervisor://") as node:
             node.start()
-            yield Figure("first render (cold start)", _time_first_render(node, page), "s", 1)
+            yield Figure("first render (cold start)", _time_first_render(node, page), "s")
         with daemon(SWARMD_ENGINE_ADDR="supervisor://") as node, asyncio.Runner() as runner:
             node.start()
             batch_grpc_events(runner.get_loop())

@@ -16,8 +16,6 @@ from tests.support.network.networks import NetNode, lan
 from tests.support.objects import builders
 from tests.support.servers.ssh import FORCED_COMMAND, Laptop, Sshd, account
 
-_TARGET_RATIO = 1.5
-
 
 def _seconds(command: list[str], laptop: Laptop) -> float:
     started = time.perf_counter()
@@ -53,7 +51,7 @@ def measure(runs: int, services: int) -> Iterator[Figure]:
             near, far = (statistics.median(times) for times in zip(*pairs, strict=True))
             yield Figure(f"{count} services, on the manager", near * 1000, "ms")
             yield Figure(f"{count} services, over SSH", far * 1000, "ms")
-            yield Figure(f"{count} services, ratio", far / near, "times", _TARGET_RATIO)
+            yield Figure(f"{count} services, ratio", far / near, "times")
 
 
 @click.command()

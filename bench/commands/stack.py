@@ -29,8 +29,6 @@ from bench.harness.figures import Figure, show
 from swarmd import api
 
 _PROBE_SECONDS: Final = 0.05
-_TARGET_RATIO: Final = 2.0
-_TARGET_SERVICES: Final = 100
 _SETTLE_SECONDS: Final = 6.0  # longer than the default monitor period
 Sample = dict[str, float]
 """Seconds, by the name of the measurement."""
@@ -82,7 +80,7 @@ def _children_cpu() -> float:
 
 
 @click.command()
-@click.option("--services", default=_TARGET_SERVICES, show_default=True, help="Size of the stack.")
+@click.option("--services", default=100, show_default=True, help="Size of the stack.")
 @click.option("--runs", default=9, show_default=True, help="Runs to take the median of.")
 @click.option("--docker", is_flag=True, help="Measure Docker Swarm instead.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON instead of a table.")
@@ -142,8 +140,7 @@ async def _measure(subject: Subject, path: Path, services: int, runs: int) -> As
             yield Figure(f"{command}, {name}", medians[command, name], "s")
     for name in ("time", "client CPU"):
         ratio = medians["unchanged", name] / medians["service ls", name]
-        target = _TARGET_RATIO if (name, services) == ("time", _TARGET_SERVICES) else None
-        yield Figure(f"unchanged / service ls, {name}", ratio, "times", target)
+        yield Figure(f"unchanged / service ls, {name}", ratio, "times")
 
 
 def _write_stack(path: Path, image: str, services: int, release: int) -> None:

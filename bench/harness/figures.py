@@ -14,12 +14,11 @@ from rich.table import Table
 
 @dataclass(frozen=True, slots=True)
 class Figure:
-    """One result. `hold` is its target, and `load` is the load average when it was measured."""
+    """One result. `load` is the load average when it was measured."""
 
     name: str
     value: float
     unit: str
-    hold: float | None = None
     load: float = field(default_factory=lambda: round(os.getloadavg()[0], 1))
 
 
@@ -50,8 +49,7 @@ def _describe_machine() -> dict[str, object]:
 
 
 def _build_table(figures: list[Figure]) -> Table:
-    table = Table("benchmark", "measured", "target", "load", box=None, pad_edge=False)
+    table = Table("benchmark", "measured", "load", box=None, pad_edge=False)
     for figure in figures:
-        target = f"{figure.hold:g} {figure.unit}" if figure.hold is not None else ""
-        table.add_row(figure.name, f"{figure.value:.4g} {figure.unit}", target, f"{figure.load:g}")
+        table.add_row(figure.name, f"{figure.value:.4g} {figure.unit}", f"{figure.load:g}")
     return table

@@ -58,7 +58,7 @@ def _measure(minutes: float, interval: float, output: TextIO | None) -> Iterator
                 values = {name: value for (name, _), value in samples[-1].items()}
                 print(json.dumps({"seconds": elapsed, **values}), file=output, flush=True)
     yield Figure("rounds", len(samples), "")
-    yield Figure("failed commands", failures, "", hold=0)
+    yield Figure("failed commands", failures, "")
     length = max(1, len(samples) // _PERIODS)
     for key in samples[0]:
         for label, period in (("early", samples[length : 2 * length]), ("late", samples[-length:])):

@@ -31,7 +31,7 @@ from tests.support.servers.acme import Client, create_certificate, pebble
 
 _REPLICAS = 3
 _PORTS = {"swarmd": 443, "no keep-alive": 8443, "keep-alive": 8444}
-_TARGET_RATIOS = {"no keep-alive": 80, "keep-alive": None}
+_PEERS = ("no keep-alive", "keep-alive")
 _SECONDS_BY_CLIENTS = {16: 2, 160: 6}  # A run includes the TLS handshakes.
 _CONNTRACK_RATE = 100
 _CONNTRACK_SECONDS = 150  # longer than the kernel's default timeout
@@ -143,9 +143,9 @@ def _measure_requests(site: Site, name: str, runs: int) -> Iterator[Figure]:
             label = f"{name}, {clients} clients"
             for key in _PORTS:
                 yield Figure(f"{label}: {key}", statistics.median(r[key] for r in rounds), "1/s")
-            for peer, target in _TARGET_RATIOS.items():
+            for peer in _PEERS:
                 ratio = statistics.median(rates["swarmd"] / rates[peer] for rates in rounds)
-                yield Figure(f"{label}: ratio to {peer}", 100 * ratio, "%", hold=target)
+                yield Figure(f"{label}: ratio to {peer}", 100 * ratio, "%")
 
 
 def _measure_conntrack() -> Iterator[Figure]:
@@ -173,7 +173,7 @@ def _measure_conntrack() -> Iterator[Figure]:
         rate = _CONNTRACK_RATE * _CONNTRACK_SECONDS / (time.monotonic() - start)
     yield Figure("conntrack: requests", rate, "1/s")
     for role, peak in peaks.items():
-        yield Figure(f"conntrack: most entries on the {role}'s node", peak, "", hold=1500)
+        yield Figure(f"conntrack: most entries on the {role}'s node", peak, "")
 
 
 def _count_responses(site: Site, domain: str) -> Counter[str]:

@@ -25,9 +25,7 @@ def compare_endpoint(rounds: int) -> None:
     for count in _SIZES:
         with running_endpoint() as own, running_supervisord() as plain:
             _compare((own, plain), count, rounds)
-    click.echo(
-        f"Targets: 1.25 for status, 4 for the CPU time of update. Load: {os.getloadavg()[0]:.1f}"
-    )
+    click.echo(f"Load: {os.getloadavg()[0]:.1f}")
 
 
 def _compare(managers: Sequence[Manager], count: int, rounds: int) -> None:

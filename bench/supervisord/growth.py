@@ -37,7 +37,7 @@ def compare_growth(rounds: int) -> None:
         click.echo(f"{case}: CPU time with {_SIZES[0]} and {_SIZES[1]}")
         for name, (first, second) in rows.items():
             click.echo(f"{first * 1000:9.1f} ms {second * 1000:9.1f} ms  {name}")
-    click.echo(f"Target: twice the time. Load: {os.getloadavg()[0]:.1f}")
+    click.echo(f"Load: {os.getloadavg()[0]:.1f}")
 
 
 def _measure(count: int, rounds: int) -> Iterator[tuple[str, Costs]]:

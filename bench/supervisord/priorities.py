@@ -28,7 +28,7 @@ def compare_priorities() -> None:
                 for levels in _LEVELS[1:]
             )
             click.echo(f"{count} programs, {case}: 1 priority: {single:.2f} s, {', '.join(others)}")
-    click.echo(f"Target: 2. Load: {os.getloadavg()[0]:.1f}")
+    click.echo(f"Load: {os.getloadavg()[0]:.1f}")
 
 
 def _measure(count: int, levels: int) -> Iterator[tuple[str, float]]:

@@ -44,7 +44,7 @@ def compare_status(rounds: int) -> None:
                 f"{count} programs, {title}: {1000 * own:.0f} ms,"
                 f" supervisord {1000 * peer:.0f} ms: {own / peer:.2f}"
             )
-    click.echo(f"Target: 0.75. Load: {os.getloadavg()[0]:.1f}")
+    click.echo(f"Load: {os.getloadavg()[0]:.1f}")
 
 
 def _measure(manager: Manager, pids: Sequence[int], count: int) -> tuple[float, float, float]:
