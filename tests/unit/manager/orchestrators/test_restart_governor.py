@@ -10,6 +10,7 @@ from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.governor_pb2 import ListBreakersRequest, ResumeServiceRequest
 from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State, keep_running
+from workers.manager.orchestrators import manual_starts
 from workers.manager.orchestrators.manual_starts import RESUMED
 from workers.manager.orchestrators.replica_restarts import governor, replacements
 from workers.manager.orchestrators.replica_restarts.breaker_rules import State as BreakerState
@@ -63,6 +64,20 @@ async def test_breaker_opens_when_all_slots_fail():
         assert BreakerState.OPEN == stored.state
         assert (3, stored.failures >= 5) == (stored.slots, True)
         assert [State.READY] * 3 == [task.desired_state for task in cluster.desired(web)]
+
+
+@pytest.mark.parametrize("has_new_leader", [False, True])
+async def test_earlier_failures_do_not_reopen_the_breaker_after_a_start(has_new_leader):
+    async with Cluster() as cluster:
+        cluster.behaviour = always_fail
+        await begin(cluster, web := service(replicas=1))
+        await advance_until_open(cluster, web)
+        cluster.behaviour = keep_running
+        (held,) = cluster.desired(web)
+        now = cluster.clock.now()
+        await cluster.store.update(lambda tx: manual_starts.start(tx, held, now, Random(99)))
+        await (cluster.start_leader() if has_new_leader else cluster.settle())
+        assert (1, False) == (len(cluster.running(web)), is_open(cluster, web))
 
 
 async def test_pending_start_is_cancelled_when_breaker_opens():

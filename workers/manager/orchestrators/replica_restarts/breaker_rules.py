@@ -149,10 +149,11 @@ def counts_as_failure(task: api.Task, service: api.Service) -> bool:
     """Return whether an agent reported a failure of the current spec outside an update.
 
     Tasks that were lost with their host or engine do not count, because the service is not at
-    fault.
+    fault. Nor do those of a replica that has started over since.
     """
     return (
         task.status.state in _FAILED
+        and not TaskLabel.SUPERSEDED.read(task)
         and not tasks.is_excused(task)
         and task.status.HasField("applied_at")
         and task.spec_version.index == service.spec_version.index

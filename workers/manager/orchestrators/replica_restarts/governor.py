@@ -88,7 +88,8 @@ class RestartGovernor(TimedLoop):
         obj = event.object
         if isinstance(obj, api.Task):
             self._dirty[obj.service_id] = None
-            self._record_failure(obj)
+            if _is_new_failure(event):
+                self._record_failure(obj)
             return
         self._dirty[obj.id] = None  # a breaker has the same ID as its service
         is_open = isinstance(obj, Breaker) and breakers.is_open(obj)
@@ -225,11 +226,7 @@ class RestartGovernor(TimedLoop):
 
     def _is_relevant(self, event: Any) -> bool:
         """Return whether a task failed or belongs to a service with an open breaker."""
-        task: api.Task = event.object
-        state = task.status.state
-        if state in _FAILED and (isinstance(event, Created) or _has_changed(event)):
-            return True
-        return bool(self._open) and task.service_id in self._open
+        return _is_new_failure(event) or event.object.service_id in self._open
 
 
 def _needs_node(tx: ReadTx, task: api.Task) -> bool:
@@ -237,8 +234,10 @@ def _needs_node(tx: ReadTx, task: api.Task) -> bool:
     return task.status.state < api.TaskState.ASSIGNED or bool(affinity.wait_message(tx, task))
 
 
-def _has_changed(event: Any) -> bool:
-    return isinstance(event, Updated) and event.old.status.state != event.object.status.state
+def _is_new_failure(event: Any) -> bool:
+    state = event.object.status.state
+    has_changed = isinstance(event, Updated) and event.old.status.state != state
+    return state in _FAILED and (has_changed or isinstance(event, Created))
 
 
 def summarize_tasks(tx: ReadTx, service: api.Service, now: float) -> TaskSummary:
