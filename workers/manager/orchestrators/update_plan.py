@@ -18,6 +18,7 @@ import ctypes
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from itertools import pairwise
 from typing import Final
 
 from swarmd import api
@@ -293,9 +294,16 @@ class Rollout:
         )
 
     def _find_retrial(self, key: Key, new_tasks: Slot, slot: Sequence[api.Task]) -> api.Task | None:
-        """Return the restart of a new task whose end has shown nothing about the release."""
-        last = max(new_tasks, key=tasks.created, default=None)
-        if last is None or last.id in self._failed or not services.update_in_progress(self.service):
+        """Return the restart of a new task whose end has shown nothing about the release.
+
+        Without a new task, return the restart that gave the slot the new spec before its turn.
+        """
+        if not services.update_in_progress(self.service):
+            return None
+        if not new_tasks:
+            return self._find_early_restart(slot)
+        last = max(new_tasks, key=tasks.created)
+        if last.id in self._failed:
             return None
         # A failure that was reported after an outage may only seem late.
         running = self.last_running.get(last.id)
@@ -308,6 +316,18 @@ class Rollout:
             if task.spec_version == last.spec_version and tasks.created(task) > tasks.created(last)
         )
         return min(later, key=tasks.created, default=None)
+
+    def _find_early_restart(self, slot: Sequence[api.Task]) -> api.Task | None:
+        started_at = times.seconds(self.service.update_status.started_at)
+        for old, task in pairwise(sorted(slot, key=tasks.created)):
+            if (
+                tasks.created(task) >= started_at
+                and TaskLabel.RESTART_ATTEMPT.read(task)
+                and self._is_dirty(old, self._get_node)
+                and not self._is_dirty(task, self._get_node)
+            ):
+                return task
+        return None
 
     def _has_failed(self, key: Key, task: api.Task, slot: Sequence[api.Task]) -> bool:
         """Return whether the task exited unexpectedly.

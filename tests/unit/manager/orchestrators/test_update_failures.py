@@ -1,9 +1,11 @@
 """Which task exits count as update failures."""
 
+from random import Random
+
 import pytest
 
 from swarmd import api
-from swarmd.api import tasks
+from swarmd.api import tasks, times
 from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from tests.unit.manager.orchestrators.updates import (
@@ -16,6 +18,7 @@ from tests.unit.manager.orchestrators.updates import (
     images,
     service,
 )
+from workers.manager.orchestrators.replica_restarts import replacements
 
 Condition = api.RestartPolicy.RestartCondition
 Update = api.UpdateStatus.UpdateState
@@ -40,6 +43,34 @@ async def test_failure_pauses_single_replica_update():
         )
         await cluster.update(web, image("bad"))
         assert Update.PAUSED == cluster.get(web).update_status.state
+
+
+@pytest.mark.parametrize(
+    ("outcome", "expected"),
+    [(State.FAILED, Update.ROLLBACK_PAUSED), (State.RUNNING, Update.ROLLBACK_COMPLETED)],
+)
+async def test_rollback_is_judged_by_a_restart_that_precedes_it(outcome, expected):
+    async with Cluster() as cluster:
+        await begin(cluster, web := service(1, rollback=config(monitor=5)))
+        (crashed,) = cluster.running(web)
+        await cluster.stop()
+        await cluster.advance(1)
+        await cluster.update(web, image("old"))
+        await cluster.report(crashed, State.FAILED)
+
+        def roll_back_and_restart(tx):
+            stored, now = tx.services.copy(web.id), cluster.clock.now()
+            stored.update_status.state = Update.ROLLBACK_STARTED
+            stored.update_status.started_at.CopyFrom(times.timestamp(now))
+            stored = tx.services.update(stored)
+            replacements.replace(tx, tx.tasks.get(crashed.id), stored, now, Random(99))
+
+        await cluster.store.update(roll_back_and_restart)
+        cluster.behaviour = lambda _: outcome
+        await cluster.start_leader()
+        assert Update.ROLLBACK_COMPLETED != cluster.get(web).update_status.state
+        await cluster.advance(60)
+        assert expected == cluster.get(web).update_status.state
 
 
 def with_restart(condition, max_attempts=0):
