@@ -25,6 +25,7 @@ from swarmd.store import (
 from workers.manager.common import slots
 from workers.manager.common.loop import Change
 from workers.manager.common.placement import affinity, exclusive
+from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.orchestrators import actions, event_filters, job_plan, new_task
 from workers.manager.orchestrators.batch_loop import BatchLoop
 from workers.manager.orchestrators.job_plan import JobPlan
@@ -75,7 +76,7 @@ def plan_changes(tx: ReadTx, service: api.Service, now: float, rng: Random) -> I
         return
     completed, job_tasks = job_plan.set_aside_completed(service, job_tasks)
     iteration = services.job_iteration(service)
-    current = (task for task in job_tasks if task.job_iteration.index == iteration)
+    current = [task for task in job_tasks if task.job_iteration.index == iteration]
     kept = dict.fromkeys(task.id for task in current if affinity.wait_message(tx, task))
     decide = partial(actions.apply, now=now, rng=rng)
     yield from (partial(decide, task_id=task_id) for task_id in kept)
@@ -86,6 +87,19 @@ def plan_changes(tx: ReadTx, service: api.Service, now: float, rng: Random) -> I
     yield from map(_shut_down, plan.shut_down)
     yield from (partial(decide, task_id=task.id) for task in plan.restart)
     yield from (partial(remove, task_id=task.id) for task in plan.remove)
+    for task in current:
+        if _waits_with_old_spec(tx, service, task):
+            yield partial(replacements.renew, task_id=task.id, now=now, rng=rng)
+
+
+def _waits_with_old_spec(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
+    """Return whether a task has yet to start, in a scheduled run that an update has left active."""
+    return (
+        task.desired_state == api.TaskState.READY
+        and runs.has_schedule(service)
+        and not runs.is_failure_hook(task)
+        and is_dirty(service, task, tx.nodes.get(task.node_id))
+    )
 
 
 def _frees_slot(event: Any) -> bool:

@@ -62,6 +62,26 @@ async def test_job_runs_only_when_due():
         )
 
 
+async def test_waiting_retry_gets_an_updated_spec_and_keeps_its_time():
+    def fix(stored):
+        stored.spec.task.container.image = "fixed"
+        stored.spec_version.index += 1
+
+    async with Cluster() as cluster:
+        started = []
+        cluster.behaviour = lambda task: started.append(task.spec.container.image) or State.FAILED
+        backup = job("14 22 * * *", condition=Condition.ON_FAILURE)
+        backup.spec.task.restart.delay.CopyFrom(times.duration(30))
+        await begin(cluster, backup)
+        await cluster.advance(50)
+        await cluster.change(backup, fix)
+        started.clear()
+        await cluster.advance(19)
+        assert [] == started
+        await cluster.advance(2)
+        assert (["fixed"], 1) == (started, run_number(cluster, backup))
+
+
 async def test_run_is_active_until_all_tasks_exit():
     async with Cluster() as cluster:
         await begin(cluster, backup := job("14 22 * * *", total=2))
