@@ -180,7 +180,19 @@ class _Project:
         directories = await self._directories(stacks)
         if (name := stack_names.choose(sources.project, directories)) in stacks:
             stack_names.warn_about_copies(name, sources.project, directories)
+        else:
+            namesakes = await self._with_same_services(stacks, sources)
+            stack_names.refuse_if_moved(name, await self._directories(namesakes))
         return name
+
+    async def _with_same_services(self, stacks: set[str], sources: Sources) -> set[str]:
+        names = _service_names(sources)
+        return {
+            stack
+            for stack in stacks
+            for revision in (await self._history(stack)).revisions[-1:]
+            if set(revision.members) == {f"{stack}_{name}" for name in names}
+        }
 
     async def _directories(self, stacks: set[str]) -> dict[str, str]:
         return {stack: (await self._history(stack)).directory for stack in stacks}
@@ -194,6 +206,12 @@ class _Project:
             response = await if_supported(self.control.releases.ListStackRevisions(request))
             self._histories[stack] = response or ListStackRevisionsResponse()
         return self._histories[stack]
+
+
+def _service_names(sources: Sources) -> set[str]:
+    files = (item.value for item in sources.documents() if isinstance(item.value, dict))
+    sections = (file.get("services") for file in files)
+    return {str(name) for section in sections if isinstance(section, dict) for name in section}
 
 
 def _declared_name(sources: Sources) -> str:

@@ -3,6 +3,7 @@
 Each function takes the directory of every stack's last deployment, which is "" if it is unknown.
 """
 
+import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
@@ -54,6 +55,17 @@ def choose(directory: Path, stacks: Mapping[str, str]) -> str:
             f" to update one stack, deploy each with the same --name"
         )
     return name
+
+
+def refuse_if_moved(name: str, namesakes: Mapping[str, str]) -> None:
+    """Refuse a new stack if one with the same services has lost its directory, as in a rename."""
+    for stack, text in sorted(namesakes.items()):
+        if text and not os.path.lexists(text) and os.access(Path(text).parent, os.X_OK):
+            raise FailedPreconditionError(
+                f"stack {stack} has the same services, and its directory {text} no longer exists,"
+                f" so nothing was changed: add `--name {stack}` to update it from here, or"
+                f" `--name {name}` to run both"
+            )
 
 
 def warn_about_copies(name: str, directory: Path, stacks: Mapping[str, str]) -> None:

@@ -156,6 +156,19 @@ def test_guessed_name_does_not_take_over_another_directory(node, shell):
     assert "name the file to deploy" in copy.run("deploy", 1)
 
 
+def test_renamed_directory_does_not_run_a_second_copy(node):
+    first = project(node, "onebot", COMPOSE.replace("web:", "bot:"))
+    first.run("deploy")
+    before = node.settled()
+    second = Shell(node, first.directory.rename(node.root / "twobot"))
+    assert "add `--name onebot` to update it" in " ".join(second.run("deploy", 1).split())
+    other = project(node, "unrelated", COMPOSE.replace("web:", "mailer:"))
+    other.run("deploy --dry-run")
+    second.run("deploy --name onebot")
+    assert node.settled() == before
+    second.run("rm onebot")
+
+
 def test_status_without_a_manager(node, shell):
     wait(lambda: "shop_web" in json.dumps(node.report))
     with suspend([node.pid, node.worker_pid("manager")]):
