@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import TypeVar
 
@@ -16,28 +16,23 @@ T = TypeVar("T")
 
 
 async def stop_dependents_first(
-    items: Iterable[T], task_of: Callable[[T], api.Task], stop: Callable[[T], Awaitable[None]]
+    items: Iterable[T],
+    task_of: Callable[[T], api.Task],
+    stop: Callable[[T], Awaitable[None]],
+    known: Iterable[api.Task],
 ) -> None:
-    """Stop each service's items as soon as the items that depend on it have stopped."""
+    """Stop each service's items as soon as the items that depend on it have stopped.
+
+    The `known` tasks supply the dependencies of services without items, such as a migration.
+    """
     by_service: defaultdict[str, list[T]] = defaultdict(list)
-    dependents: defaultdict[str, list[str]] = defaultdict(list)
-    ranks: dict[str, Rank] = {}
+    running = []
     for item in items:
-        task = task_of(item)
-        name = task.service_annotations.name
-        by_service[name].append(item)
-        if rank := supervisor_programs.rank_of(task):
-            ranks[name] = rank
-        for dependency in options.of_task(task).depends_on:
-            if name not in dependents[dependency]:
-                dependents[dependency].append(name)
-    for name, awaited in _order_priorities(ranks):
-        by_service.setdefault(name, [])
-        dependents[name].append(awaited)
-    # Tasks keep the labels they were created with, so old and new ones can form a cycle.
-    while cycle := dependencies.cycle(dependents):
-        dependents[cycle[0]].remove(cycle[1])
-    stopped = {name: asyncio.Event() for name in by_service}
+        running.append(task_of(item))
+        by_service[running[-1].service_annotations.name].append(item)
+    idle = [task for task in known if task.service_annotations.name not in by_service]
+    dependents = _find_dependents(running, idle)
+    stopped = {name: asyncio.Event() for name in dependents}
 
     async def stop_service(name: str) -> None:
         for dependent in dependents[name]:
@@ -46,8 +41,27 @@ async def stop_dependents_first(
         stopped[name].set()
 
     async with asyncio.TaskGroup() as group:
-        for name in by_service:
+        for name in stopped:
             group.create_task(stop_service(name))
+
+
+def _find_dependents(running: Sequence[api.Task], idle: Sequence[api.Task]) -> dict[str, list[str]]:
+    """Map each service to those that stop before it."""
+    edges = [
+        (dependency, task.service_annotations.name)
+        for task in (*running, *idle)
+        for dependency in options.of_task(task).depends_on
+    ]
+    ranks = ((task.service_annotations.name, supervisor_programs.rank_of(task)) for task in running)
+    edges += _order_priorities({name: rank for name, rank in ranks if rank})
+    dependents = {task.service_annotations.name: list[str]() for task in running}
+    for name, dependent in dict.fromkeys(edges):
+        dependents.setdefault(name, []).append(dependent)
+        dependents.setdefault(dependent, [])
+    # Tasks keep the labels they were created with, so old and new ones can form a cycle.
+    while cycle := dependencies.cycle(dependents):
+        dependents[cycle[0]].remove(cycle[1])
+    return dependents
 
 
 def _order_priorities(ranks: Mapping[str, Rank]) -> Iterator[tuple[str, str]]:

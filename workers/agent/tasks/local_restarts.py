@@ -262,7 +262,7 @@ class LocalRestarts:
         if reason := self._why_manager_is_needed(task, pending):
             return reason
         is_recent = self._clock.monotonic() - pending.noticed_at < _DEPENDENCY_TIMEOUT_SECONDS
-        depends_on = options.of_task(task).depends_on if pending.is_interruption else {}
+        depends_on = self._needed_to_resume(task) if pending.is_interruption else {}
         for other in self._managers.values() if depends_on else ():
             name = other.task.service_annotations.name
             if (condition := depends_on.get(name)) is None:
@@ -273,6 +273,18 @@ class LocalRestarts:
             elif is_recent and (self._is_starting(other) or self._awaits_payloads(other.task)):
                 return f"is waiting for {name} to start"
         return ""
+
+    def _needed_to_resume(self, task: api.Task) -> Mapping[str, Condition]:
+        """Return the dependencies, and those of the migrations, which do not run again."""
+        needed = dict(options.of_task(task).depends_on)
+        queue = list(needed)
+        for name in (name for name in queue if needed[name] is Condition.COMPLETED):
+            for other in self._managers.values():
+                if other.task.service_annotations.name == name:
+                    indirect = options.of_task(other.task).depends_on
+                    queue += indirect.keys() - needed.keys()
+                    needed = {**indirect, **needed}
+        return needed
 
     def _why_manager_is_needed(self, task: api.Task, pending: _Exit) -> str:
         if self.needs_confirmation(task):

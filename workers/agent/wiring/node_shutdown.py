@@ -6,6 +6,7 @@ Every wait is bounded, so a shutdown completes without a manager or a responsive
 from collections.abc import Iterable
 from typing import Final
 
+from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.lifecycle.shutdown import Phase
 from swarmd.api.networking import domains
@@ -36,7 +37,7 @@ async def shut_down(agent: Agent, task_set: TaskSet, clock: Clock) -> None:
     is_announced = await agent.announce_shutdown(Phase.STOPPING)
     if is_announced and any(manager.task.networks for manager in managers):
         await clock.sleep(_PROPAGATION_SECONDS)
-    await stop_in_order(managers)
+    await stop_in_order(managers, task_set.assigned())
     try:
         async with time_limit(_REPORT_SECONDS):
             await task_set.flush(to_manager=bool(agent.manager))
@@ -46,9 +47,9 @@ async def shut_down(agent: Agent, task_set: TaskSet, clock: Clock) -> None:
         await agent.announce_shutdown(Phase.STOPPED)
 
 
-async def stop_in_order(managers: Iterable[TaskManager]) -> None:
+async def stop_in_order(managers: Iterable[TaskManager], known: Iterable[api.Task]) -> None:
     """Stop each service as soon as the local tasks that depend on it have stopped."""
-    await stop_dependents_first(managers, lambda manager: manager.task, _stop)
+    await stop_dependents_first(managers, lambda manager: manager.task, _stop, known)
 
 
 async def _stop(manager: TaskManager) -> None:

@@ -1,6 +1,6 @@
 """Start and update ordering: after dependencies, and after the earlier tasks of a slot."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
@@ -132,12 +132,25 @@ def blocking_dependencies(tx: ReadTx, service: api.Service, task: api.Task) -> l
         # Until the node is back, the stored state of its other tasks may be out of date.
         return list(dependencies.read(service.spec))
     return [
-        name
-        for name, condition in dependencies.read(service.spec).items()
-        if (dependency := _find_service(tx, name)) is not None
-        and not _is_migration_of(tx, service, dependency)
-        and _delays_resume(tx, dependency, condition, task.node_id)
+        dependency.spec.annotations.name
+        for dependency, condition in _needed_to_resume(tx, service)
+        if _delays_resume(tx, dependency, condition, task.node_id)
     ]
+
+
+def _needed_to_resume(tx: ReadTx, service: api.Service) -> Iterator[tuple[api.Service, Condition]]:
+    """Yield the dependencies. A migration does not run again, so its own take its place."""
+    queue, seen = [service], {service.id}
+    for dependent in queue:
+        for name, condition in dependencies.read(dependent.spec).items():
+            if (other := _find_service(tx, name)) is None:
+                continue
+            is_finished = condition is Condition.COMPLETED and not last_runs.runs_at_boot(other)
+            if not (_is_migration_of(tx, service, other) if dependent is service else is_finished):
+                yield other, condition
+            elif other.id not in seen:
+                seen.add(other.id)
+                queue.append(other)
 
 
 def _delays_resume(tx: ReadTx, service: api.Service, condition: Condition, node_id: str) -> bool:

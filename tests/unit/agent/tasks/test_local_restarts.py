@@ -89,7 +89,7 @@ class Node:
         await asyncio.sleep(then)
 
     async def shut_down(self) -> None:
-        await stop_in_order(self.tasks.begin_shutdown())
+        await stop_in_order(self.tasks.begin_shutdown(), self.tasks.assigned())
 
     def starts(self, *assigned) -> list[int]:
         return [self.engine.starts[task.id] for task in assigned]
@@ -462,6 +462,26 @@ async def test_shutdown_stops_dependents_first(tmp_path):
         await node.exit(assigned[1], 0)
         await shutdown
         assert all(tasks.reports_shutdown(node.status(task)) for task in assigned)
+
+
+@virtual_time
+async def test_finished_migration_orders_a_shutdown_and_a_resume(tmp_path):
+    node, db = Node(tmp_path), make_task("db", pin=True)
+    migrate = make_task("migrate", depends_on="db=healthy", condition=Policy.NONE)
+    web = make_task("web", pin=True, depends_on="migrate=completed")
+    node.engine.overrides[web.id] = TaskBehaviour(ignores_stop=True)
+    async with node.agent(web, migrate, db):
+        await node.exit(migrate, 0)
+        shutdown = asyncio.create_task(node.shut_down())
+        await asyncio.sleep(5)
+        assert [node.engine.calls["shutdown", task.id] for task in (web, db)] == [1, 0]
+        await node.exit(web, 0)
+        await shutdown
+    node.engine.overrides[db.id] = TaskBehaviour(start_hangs=True)
+    async with node.agent():
+        assert node.starts(web, migrate, db) == [1, 1, 2]
+        await asyncio.sleep(30)
+        assert node.starts(web, migrate, db) == [2, 1, 2]
 
 
 @virtual_time

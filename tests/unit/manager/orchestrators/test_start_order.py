@@ -226,6 +226,22 @@ async def test_chain_of_dependencies_resumes_in_order(cluster):
     assert [["v1"]] * 3 == list(map(cluster.versions, chain))
 
 
+@pytest.mark.parametrize("steps", [["migrate"], ["migrate", "seed"]])
+async def test_task_resumes_after_the_dependencies_of_its_migration(cluster, steps):
+    await cluster.behave(**dict.fromkeys(steps, State.COMPLETE))
+    await cluster.deploy(db := service("db"))
+    for name, on in zip(steps, ("db=healthy", "migrate=completed"), strict=False):
+        await cluster.deploy(job(name, labels={"swarmd.depends-on": on}))
+    await cluster.deploy(web := dependent(on=f"{steps[-1]}=completed"))
+    assert ["v1"] == cluster.versions(web)
+    await cluster.behave(db=State.STARTING)
+    await reboot(cluster, db, web)
+    await cluster.advance(5)
+    assert [] == cluster.versions(web)
+    await cluster.behave()
+    assert ["v1"] == cluster.versions(web)
+
+
 async def test_task_resumes_only_after_its_node_has_prepared_it(cluster):
     await cluster.deploy(service("db"), web := dependent())
     await cluster.behave(web=State.PREPARING)

@@ -149,6 +149,7 @@ async def stop(copies: Iterable[Copy], tasks: Iterable[api.Task], *, remove: boo
                 members,
                 lambda copy: by_group.get(copy.group, api.Task()),
                 lambda copy: copy.holder.stop(copy.status.id, remove=remove),
+                by_group.values(),
             )
     except* TemporaryError as errors:
         raise errors.exceptions[0] from None
