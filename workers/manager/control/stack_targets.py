@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 from swarmd import api
 from swarmd.api.lifecycle import manual_changes
+from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
 from swarmd.api.releases import revisions
 from swarmd.errors import FailedPreconditionError
@@ -37,7 +38,28 @@ def choose(tx: ReadTx, history: StackHistory) -> int:
         for item in reversed(known)
         if item.number <= first.number and item.members and not stack_history.has_failed(item)
     )
-    return next((item for item in good if _changes(tx, history, item)), first).number
+    secrets, skipped = secret_rotation.of_stack(tx, history), None
+    for item in good:
+        if _changes(tx, history, item, secrets):
+            if skipped:
+                _refuse_after_deployed_secret(tx, history, skipped, item)
+            return item.number
+        skipped = item
+    return first.number
+
+
+def _refuse_after_deployed_secret(
+    tx: ReadTx, history: StackHistory, skipped: StackRevision, target: StackRevision
+) -> None:
+    """Keep the rollback of a deployment that only changed a secret from undoing an earlier one."""
+    later = (item.note.origin.client for item in history.revisions if item.number > skipped.number)
+    actions = {item.action for item in filter(None, map(tx.deployments.get, later))}
+    if Deployment.DEPLOY in actions and _changes(tx, history, skipped, {}):
+        raise FailedPreconditionError(
+            f"the last deployment of {history.name} only changed a secret, which a rollback keeps:"
+            " restore the secret's old value and deploy again, or add"
+            f" `--to {target.number}` to return to the release before this one"
+        )
 
 
 def after_failure(history: StackHistory, changed: Iterable[api.Service]) -> StackRevision | None:
@@ -60,8 +82,10 @@ def replicas_at(tx: ReadTx, history: StackHistory, target: StackRevision) -> dic
     return counts
 
 
-def _changes(tx: ReadTx, history: StackHistory, target: StackRevision) -> bool:
-    members = restore.members_of(tx, target, secret_rotation.of_stack(tx, history))
+def _changes(
+    tx: ReadTx, history: StackHistory, target: StackRevision, secrets: secret_rotation.Secrets
+) -> bool:
+    members = restore.members_of(tx, target, secrets)
     current = {
         service.spec.annotations.name: service
         for service in stack_history.list_services(tx, history.name)

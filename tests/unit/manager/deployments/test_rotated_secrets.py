@@ -65,6 +65,18 @@ async def test_rollback_restores_the_release_with_the_current_secret(
     assert (False, False) == await compare(plane, rotation, b"three")
 
 
+async def test_rollback_of_a_deployed_secret_keeps_the_release(plane, key):
+    second = await create(plane, "key.2", b"two", {labels.VERSION_OF: "key"})
+    spec = with_secret(member("web", 2), second)
+    spec.task.container.secrets[0].secret_name = "key.2"
+    await plane.run(spec)
+    with pytest.raises(FailedPreconditionError, match=r"only changed a secret.*--to 1"):
+        await plane.run(action=Deployment.ROLLBACK)
+    assert (2, "key.2") == live(plane)
+    await plane.run(action=Deployment.ROLLBACK, revision=1)
+    assert (1, "key.2") == live(plane)
+
+
 async def test_rollback_of_a_failed_rotation_names_the_old_secret(plane, key):
     plane.behaviour = lambda task: (
         State.RUNNING if task.spec.container.secrets[0].secret_id == key.id else State.FAILED
