@@ -55,7 +55,10 @@ class ArtifactDirs:
         path = trusted_paths.resolve(str(parent / self.root.name), owner=parent.stat().st_uid)
         link, target = self.root.lstat(), os.lstat(path)
         if {link.st_uid, target.st_uid} != {os.getuid()} or target.st_mode & _OTHERS_WRITE:
-            raise PermissionError("it must belong to the node's user and be writable only by it")
+            raise PermissionError(
+                "it must belong to the node's user and be writable only by it: correct that with"
+                " chown and chmod, but without -R, because its contents belong to the programs"
+            )
 
     def remove_artifacts(self) -> None:
         """Delete all uploads and cached artifacts, but not the data of replicas."""

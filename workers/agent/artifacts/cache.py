@@ -14,6 +14,7 @@ import hashlib
 import json
 import os
 import secrets
+import stat
 import weakref
 from collections.abc import Awaitable, Callable, Hashable, Iterable
 from dataclasses import dataclass, field
@@ -98,8 +99,8 @@ class ArtifactCache:
         """Describe the current step of a release's installation."""
         return self._work_for(release.name).progress
 
-    def is_installed(self, release: Release, uid: int) -> bool:
-        """Return whether the release is complete. Raise ArtifactError if its format is unknown."""
+    def is_installed(self, release: Release, uid: int, gid: int) -> bool:
+        """Return whether the release is complete. Raise ArtifactError if it cannot be used."""
         path = self.dirs.record(release.name)
         try:
             record = json.loads(path.read_bytes())
@@ -111,7 +112,16 @@ class ArtifactCache:
                 f"{path} has format {version}, but this release of swarmd reads format {FORMAT}:"
                 " upgrade the node, or delete that file"
             )
-        return bool(record.get("uid") == uid) and self.directory(release).is_dir()
+        directory = self.directory(release)
+        if record.get("uid") != uid or not directory.is_dir():
+            return False
+        info = directory.stat()
+        if uid not in (0, info.st_uid) and not (info.st_mode & stat.S_IXOTH or info.st_gid == gid):
+            raise ArtifactError(
+                f"{directory} belongs to user {info.st_uid}, but the task runs as user {uid}:"
+                f" run `chown -R {uid}:{gid} {directory}`"
+            )
+        return True
 
     async def install(self, request: Request) -> None:
         """Install a release unless another task has done so, or raise ArtifactError.
@@ -123,7 +133,7 @@ class ArtifactCache:
         attempt = (release.name, request.setup_limits)
         earlier_failure = work.failures.get(attempt)
         async with work.lock, self._lock(release.name):
-            if self.is_installed(release, request.owner[0]):
+            if self.is_installed(release, *request.owner):
                 return
             if (failure := work.failures.get(attempt)) is not earlier_failure:
                 raise ArtifactError(str(failure))

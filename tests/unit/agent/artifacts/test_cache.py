@@ -68,11 +68,21 @@ async def test_record_has_a_format_version(cache, release):
     record = cache.dirs.releases / f"{release.name}.json"
     expected = {"format": 1, "digest": release.source.digest, "uid": os.getuid()}
     assert expected == json.loads(record.read_text())
-    assert cache.is_installed(release, os.getuid())
+    assert cache.is_installed(release, os.getuid(), os.getgid())
     record.write_text('{"format": 2}')
     with pytest.raises(ArtifactError, match="has format 2"):
         await cache.install(request(release))
     assert (cache.directory(release) / "run").exists()
+
+
+async def test_release_that_its_user_cannot_enter_names_the_repair(cache, release):
+    await cache.install(request(release))
+    record, directory = cache.dirs.record(release.name), cache.directory(release)
+    record.write_text('{"format": 1, "uid": 4711}')
+    directory.chmod(0o750)
+    with pytest.raises(ArtifactError, match=f"chown -R 4711:4712 {directory}`"):
+        cache.is_installed(release, 4711, 4712)
+    assert cache.is_installed(release, 4711, os.getgid())
 
 
 async def test_waiting_tasks_share_a_failure_and_later_ones_try_again(cache, release):
@@ -87,7 +97,7 @@ async def test_waiting_tasks_share_a_failure_and_later_ones_try_again(cache, rel
     assert (["no compiler"] * 3, 1) == (list(map(str, results)), len(attempts))
     assert not cache.directory(release).exists()
     await cache.install(request(release))
-    assert cache.is_installed(release, os.getuid())
+    assert cache.is_installed(release, os.getuid(), os.getgid())
 
 
 async def test_waiting_task_with_other_limits_makes_its_own_attempt(cache, release):
@@ -98,7 +108,7 @@ async def test_waiting_task_with_other_limits_makes_its_own_attempt(cache, relea
 
     requests = [request(release, fail), replace(request(release), setup_limits="more")]
     await asyncio.gather(*map(cache.install, requests), return_exceptions=True)
-    assert cache.is_installed(release, os.getuid())
+    assert cache.is_installed(release, os.getuid(), os.getgid())
 
 
 async def test_sweep_keeps_what_revisions_tasks_and_links_need(cache, release, leader):

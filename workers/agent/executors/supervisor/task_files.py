@@ -157,18 +157,23 @@ class TaskFiles:
             path = str(error.filename or self._cache.dirs.root)
             raise RejectedError(f"{field}: cannot use {path}: {error.strerror or error}") from error
 
+    def _is_installed(self, release: Release, settings: ProgramSettings) -> bool:
+        return self._cache.is_installed(release, settings.uid, settings.gid)
+
     async def _wait_installed(
         self, release: Release, settings: ProgramSettings, write_credentials: WriteCredentials
     ) -> None:
         if self._installation is None and (
-            release.writable or not self._cache.is_installed(release, settings.uid)
+            release.writable or not self._is_installed(release, settings)
         ):
             work = self._install(release, settings, write_credentials)
             self._installation = self._tasks.start(work)
         if (installation := self._installation) is not None:
             if not await wait_any([installation], _REPORT_SECONDS):
                 progress = self._cache.progress(release)
-                if release.writable and self._cache.is_installed(release, settings.uid):
+                if release.writable and self._cache.is_installed(
+                    release, settings.uid, settings.gid
+                ):
                     progress = "copying the writable directories"
                 raise InProgressError(f"artifact {release.source.name}: {progress}")
             self._installation = None
@@ -181,7 +186,7 @@ class TaskFiles:
         self, release: Release, settings: ProgramSettings, write_credentials: WriteCredentials
     ) -> None:
         owner = (settings.uid, settings.gid) if os.getuid() == 0 else (os.getuid(), -1)
-        if not self._cache.is_installed(release, settings.uid):
+        if not self._is_installed(release, settings):
             reference = artifacts.secret_reference(self._task.spec.container)
             request = Request(
                 release,
