@@ -73,10 +73,16 @@ class Connector:
         known, owned = self._owned.pop(task, ([], frozenset()))
         if known != found or not owned:
             owned = await asyncio.to_thread(ownership.own_sockets, task, found)
+            self._forget_oldest()
         self._owned[task] = found, owned
-        if len(self._owned) > _MAX_CACHED_TASKS:
-            del self._owned[next(iter(self._owned))]
         return owned
+
+    def _forget_oldest(self) -> None:
+        """Forget the tasks that have exited. Each check moves a running one to the end."""
+        while oldest := next(iter(self._owned), None):
+            if len(self._owned) < _MAX_CACHED_TASKS and Path(f"/proc/{oldest.pid}").exists():
+                return
+            del self._owned[oldest]
 
 
 def _is_elsewhere(task: Processes) -> bool:

@@ -67,6 +67,14 @@ async def test_only_the_final_status_counts(response, passed, output):
     assert requests[0].startswith(b"GET /up?a=b HTTP/1.1\r\nHost: shop.test\r\n")
 
 
+async def test_listeners_of_exited_tasks_are_forgotten():
+    prober = Prober()
+    for _ in range(5):
+        with socket.create_server(("127.0.0.1", 0)) as listener, other_process(listener) as task:
+            assert (await prober.check(task, Request(listener.getsockname()[1]), 30)).passed
+    assert [task] == list(prober._connector._owned)
+
+
 async def test_hung_server_times_out():
     async with serving(None) as (port, _):
         result = await Prober().check(THIS, Request(port, "/"), 0.1)
