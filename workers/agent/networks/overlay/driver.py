@@ -452,6 +452,7 @@ class OverlayDriver:
             log.info("left overlay network", extra=fields(network=removed.name))
         for network_id in self._errors.keys() - in_use:
             del self._errors[network_id]
+        self._mtus = {network_id: self._mtus[network_id] for network_id in self._installed}
         await self._kernel.change_links(plan.plan_removal(state, self.node.id, in_use))
 
     async def _apply_policy(self, sources: frozenset[str], state: HostState) -> None:

@@ -173,6 +173,7 @@ async def test_task_never_joins_a_network_that_is_being_removed(make_driver, ste
     setattr(host, step, start_task)
     await overlay._loop._run_pass()
     assert can_join == bool(joined) == bool(overlay._installed)
+    assert len(overlay._installed) == len(overlay._mtus)
 
 
 async def test_network_of_a_crashed_task_is_kept_for_its_replacement(make_driver):
