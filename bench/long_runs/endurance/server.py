@@ -42,7 +42,6 @@ class _Step(NamedTuple):
     clients: int
 
 
-_YEAR_SECONDS = 3600
 _STEPS = (_Step("deploy", 1000, 4), _Step("query", 5000, 4), _Step("use_temporary_program", 250, 1))
 _BACKGROUND_EVENTS_PER_YEAR = {"exits": 50_000, "scheduled-runs": 10_000, "megabytes": 10_000}
 _STACKS = 4
@@ -132,10 +131,16 @@ def _run_load(
 def _run_client(
     server: SystemdSystem, step: _Step, client: int, years: float, stopped: threading.Event
 ) -> int:
-    """Make one client's calls at an even pace, and return the number that failed."""
-    start, failures = time.monotonic(), 0
+    """Make one client's calls, and return the number that failed.
+
+    The exits set the pace, so that the mix of events stays the same on a slow or busy machine.
+    """
+    exits, failures = _root(server) / "run/events/exits", 0
     for index in range(client, round(years * step.calls_per_year), step.clients):
-        if stopped.wait(start + _YEAR_SECONDS * index / step.calls_per_year - time.monotonic()):
+        due = _BACKGROUND_EVENTS_PER_YEAR["exits"] * index / step.calls_per_year
+        while exits.read_bytes().count(b"\n") < due and not stopped.is_set():
+            time.sleep(0.5)
+        if stopped.is_set():
             break
         number = _STACKS + index  # The first releases are already deployed.
         status, output = server.run(_call(step.function, number))

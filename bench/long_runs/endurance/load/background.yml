@@ -1,5 +1,6 @@
 # The programs that cause events by themselves. Each appends a line for each event to a file in
-# /run/events. The replicas and schedules give a year's events in about an hour.
+# /run/events. The replicas and schedules give a year's events in about 50 minutes, or
+# later on a busy machine.
 x-host: &host {image: host, network_mode: host}
 x-worker: &worker
   <<: *host
@@ -14,7 +15,7 @@ services:
   worker:
     <<: *worker
     command: [sh, -c, echo working; sleep 1.3; echo 1 >>/run/events/exits]
-    deploy: {replicas: 12}
+    deploy: {replicas: 15}
   crasher:
     <<: *worker
     command: [sh, -c, sleep 1.3; echo failed >&2; echo 1 >>/run/events/exits; exit 1]
@@ -33,7 +34,7 @@ services:
     command: [sh, -c, sh /srv/load/write 1; sleep 1.3; echo 1 >>/run/events/exits]
   writer:
     <<: *host
-    command: [sh, -c, while sleep 2; do sh /srv/load/write 4; done]
+    command: [sh, -c, while sleep 2; do sh /srv/load/write 5; done]
   broken:
     <<: *host
     command: [sh, -c, echo no database; echo 1 >>/run/events/exits; exit 1]
@@ -47,6 +48,7 @@ services:
   job3: *job
   job4: *job
   job5: *job
+  job6: *job
   failing-job:
     <<: *job
     command: [sh, -c, echo failed; echo 1 >>/run/events/scheduled-runs; exit 1]

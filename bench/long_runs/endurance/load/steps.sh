@@ -12,24 +12,24 @@ install_swarmd() {
   swarmd start probe --min-uptime 1s -- sh -c 'echo $$ 1<>/run/started; exec sleep infinity'
 }
 
-# Deploy a release to one of four stacks. Some releases are broken, and some are rolled back.
+# Deploy release $3 to stack $1 on port $2. The program's last command is $4, or a web server.
+deploy_release() {
+  mkdir -p "/srv/$1"
+  echo "$3" >"/srv/$1/version"
+  head -c 200000 /dev/urandom >"/srv/$1/code"
+  echo "echo $3 >>/run/events/releases; ${4:-exec busybox httpd -f -p \$PORT}" >"/srv/$1/serve"
+  STACK=$1 PUBLISHED=$2 swarmd deploy --name "$1" /srv/load/app.yml
+}
+
+# Update one of four stacks. Some releases are broken, and some are rolled back.
 deploy() {
-  local stack=app$(($1 % 4)) last='exec busybox httpd -f -p $PORT' expected=0 status=0
-  local port=$((8000 + $1 % 4)) serving=$1
-  if (($1 % 25 == 24)); then last='exit 1' expected=1 serving=$(($1 - 4)); fi
-  mkdir -p "/srv/$stack"
-  cd "/srv/$stack" || return
-  echo "$1" >version
-  head -c 200000 /dev/urandom >code
-  echo "echo $1 >>/run/events/releases; $last" >serve
-  STACK=$stack PUBLISHED=$port swarmd deploy --name "$stack" /srv/load/app.yml || status=$?
-  [ "$status" = "$expected" ]
-  if (($1 % 25 == 12)); then
-    swarmd rollback "$stack"
-    echo 1 >>/run/events/rollbacks
-    serving=$(($1 - 4))
-  fi
-  curl -fsS --max-time 20 "127.0.0.1:$port/built" | grep -x "$serving"
+  local stack=app$(($1 % 4)) port=$((8000 + $1 % 4)) expected=$(($1 - 4))
+  case $(($1 % 25)) in
+    12) deploy_release "$stack" "$port" "$1"; swarmd rollback "$stack"; echo 1 >>/run/events/rollbacks ;;
+    24) deploy_release "$stack" "$port" "$1" 'exit 1' || echo 1 >>/run/events/failed-deployments ;;
+    *) deploy_release "$stack" "$port" "$1"; expected=$1 ;;
+  esac
+  curl -fsS --max-time 20 "127.0.0.1:$port/built" | grep -x "$expected"
 }
 
 query() {
@@ -44,16 +44,17 @@ query() {
   echo 1 >>/run/events/queries
 }
 
-# Take a program with a new name through its life.
+# Take a program with a new name through its life, and sometimes also a stack.
 use_temporary_program() {
   local name=temporary-$1
   swarmd start "$name" --min-uptime 1s -- sh -c 'sh /srv/load/write 5; exec sleep 1d'
-  case $(($1 % 5)) in
+  case $(($1 % 6)) in
     0) swarmd restart "$name" ;;
     1) swarmd stop "$name" ;;
     2) swarmd exec "$name" true ;;
     3) swarmd explain "$name" ;;
     4) swarmctl service signal KILL "$name" ;;
+    5) deploy_release "stack-$1" 9000 "$name"; swarmd rm "stack-$1" ;;
   esac
   swarmd rm "$name"
   echo 1 >>/run/events/temporary-programs
