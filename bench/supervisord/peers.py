@@ -25,7 +25,7 @@ import psutil
 from rich.console import Console
 from rich.table import Table
 
-from bench.harness.daemon import TIMEOUT, wait
+from bench.harness.daemon import wait
 from bench.supervisord.cases import PIPE, SCRIPT, wait_for_reports
 from bench.supervisord.idle import SETTLE_SECONDS, measure_idle
 from bench.supervisord.managers import (
@@ -233,7 +233,8 @@ def _shut_down(commands: Commands, directory: Path) -> None:
 
 
 def _run(command: Command) -> None:
-    subprocess.run(command, stdout=subprocess.DEVNULL, check=True, timeout=TIMEOUT)
+    # With a timeout, `run` would poll and round the time up to the next 50 ms.
+    subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
 
 
 if __name__ == "__main__":
