@@ -17,6 +17,7 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.api.runtime import task_logs
 from swarmd.api.scheduling.engines import EngineKind, engine_of
+from swarmd.common import ids
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import time_limit
 from swarmd.common.logs import fields, get_logger
@@ -116,18 +117,22 @@ class LogArchive:
         await self._loaded.wait()
 
     def select(self, selector: api.LogSelector, node_id: str) -> list[Entry]:
-        """Return the selected entries, oldest first within each service."""
+        """Return the selected entries."""
         service_ids, task_ids = set(selector.service_ids), set(selector.task_ids)
+        has_prefix = any(len(key) < ids.LENGTH for key in task_ids)
+        with_replica = {key.partition(".")[0] for key in task_ids}
         entries: list[Entry] = []
         for service_id, service in self._index.services.items():
             if service_id in service_ids or node_id in selector.node_ids:
                 entries += service.entries.values()
-            elif task_ids:
+            elif has_prefix or service_id in with_replica:
                 entries += (
                     entry
                     for entry in service.entries.values()
                     if task_logs.selects_removed(task_ids, service_id, entry.slot, entry.task_id)
                 )
+            else:  # Every status and deployment asks for IDs, so they must not cost a scan.
+                entries += filter(None, map(service.entries.get, task_ids))
         return entries
 
     async def find(self, task: api.Task) -> Entry | None:

@@ -179,6 +179,18 @@ async def test_number_of_entries_is_bounded(node: Node, monkeypatch):
     assert ["b", "c"] == await node.lines()
 
 
+async def test_selection_by_id_examines_no_other_entry(node: Node, monkeypatch):
+    first, second, _ = [await node.remove("a", service="w" * 25, slot=n) for n in (1, 2, 2)]
+    examined, selects = [], task_logs.selects_removed
+    monkeypatch.setattr(task_logs, "selects_removed", lambda *a: examined.append(a) or selects(*a))
+
+    def select(key):
+        return [entry.slot for entry in node.archive.select(api.LogSelector(task_ids=[key]), "n1")]
+
+    assert ([1], [], 0) == (select(first.id), select("x" * 25), len(examined))
+    assert [2, 2] == select(task_logs.replica_key(second.service_id, 2))
+
+
 async def test_archive_shrinks_if_the_disk_is_almost_full(node: Node, monkeypatch):
     await node.remove("x" * (3 << 20))
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
