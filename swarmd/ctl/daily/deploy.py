@@ -181,18 +181,11 @@ class _Project:
         if (name := stack_names.choose(sources.project, directories)) in stacks:
             stack_names.warn_about_copies(name, sources.project, directories)
         else:
-            namesakes = await self._with_same_services(stacks, sources)
-            stack_names.refuse_if_moved(name, await self._directories(namesakes))
+            services = _service_names(sources)
+            for stack in sorted(stacks):
+                history = await self._history(stack)
+                stack_names.refuse_second_copy(name, sources.project, services, stack, history)
         return name
-
-    async def _with_same_services(self, stacks: set[str], sources: Sources) -> set[str]:
-        names = _service_names(sources)
-        return {
-            stack
-            for stack in stacks
-            for revision in (await self._history(stack)).revisions[-1:]
-            if set(revision.members) == {f"{stack}_{name}" for name in names}
-        }
 
     async def _directories(self, stacks: set[str]) -> dict[str, str]:
         return {stack: (await self._history(stack)).directory for stack in stacks}

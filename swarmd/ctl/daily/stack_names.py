@@ -1,13 +1,14 @@
 """Name a stack after its project's directory, which a link can switch to another release.
 
-Each function takes the directory of every stack's last deployment, which is "" if it is unknown.
+`stacks` has the directory of every stack's last deployment, which is "" if it is unknown.
 """
 
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 
+from swarmd.api.protos.revisions_pb2 import ListStackRevisionsResponse
 from swarmd.ctl import release_links
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import warn_wrapped
@@ -57,15 +58,23 @@ def choose(directory: Path, stacks: Mapping[str, str]) -> str:
     return name
 
 
-def refuse_if_moved(name: str, namesakes: Mapping[str, str]) -> None:
-    """Refuse a new stack if one with the same services has lost its directory, as in a rename."""
-    for stack, text in sorted(namesakes.items()):
-        if text and not os.path.lexists(text) and os.access(Path(text).parent, os.X_OK):
-            raise FailedPreconditionError(
-                f"stack {stack} has the same services, and its directory {text} no longer exists,"
-                f" so nothing was changed: add `--name {stack}` to update it from here, or"
-                f" `--name {name}` to run both"
-            )
+def refuse_second_copy(
+    name: str,
+    directory: Path,
+    services: Collection[str],
+    stack: str,
+    history: ListStackRevisionsResponse,
+) -> None:
+    """Refuse a new stack if another runs its services from here, or has moved here."""
+    own, text = {f"{stack}_{service}" for service in services}, history.directory
+    members = set(history.revisions[-1].members if history.revisions else ())
+    is_gone = text and not os.path.lexists(text) and os.access(Path(text).parent, os.X_OK)
+    if (own == members) if is_gone else (own & members and leads_to(text, directory)):
+        raise FailedPreconditionError(
+            f"stack {stack} already runs these services, from {text}"
+            f"{', which no longer exists' if is_gone else ''}, so nothing was changed: add"
+            f" `--name {stack}` to update it, or `--name {name}` to run both"
+        )
 
 
 def warn_about_copies(name: str, directory: Path, stacks: Mapping[str, str]) -> None:

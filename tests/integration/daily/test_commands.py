@@ -165,6 +165,7 @@ def test_renamed_directory_does_not_run_a_second_copy(node):
     other = project(node, "unrelated", COMPOSE.replace("web:", "mailer:"))
     other.run("deploy --dry-run")
     second.run("deploy --name onebot")
+    assert "onebot already runs these services" in " ".join(second.run("deploy", 1).split())
     assert node.settled() == before
     second.run("rm onebot")
 
