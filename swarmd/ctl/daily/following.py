@@ -45,6 +45,7 @@ class Operation:
         self.is_quiet = is_quiet
         self._manager = manager
         self._verb = verb
+        self._started_at = time.time()
         self._subject = subject
         self._status = words.command("status" if names[1:] else f"status {names[0]}")
         self._id = os.urandom(_ID_CHARS).hex()[:_ID_CHARS]
@@ -162,7 +163,8 @@ class Operation:
             return failure.output
         if self._verb == "change":  # the current output may be that of another revision
             return failure.output
-        return [line.text for line in self._read(failure.service).details.output]
+        output = self._read(failure.service).details.output
+        return [line.text for line in output if line.at >= self._started_at]
 
     def _read(self, service: str, **request: Any) -> Program:
         """Return a service's details, or none if it is gone. 0.6.0 knows only the plain name."""

@@ -247,6 +247,8 @@ def test_schedule_implies_a_job(node, shell):
     assert "ran" not in shell.run("logs app")
     shell.run("restart app")
     assert "| ran" in shell.run("logs app")
+    shell.run("start app -- false")
+    assert "| ran" not in shell.run("restart app", 1)
     follow(node, shell.run("start app --mode replicated -- true", 1), "swarmd rm")
 
 
