@@ -7,9 +7,10 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api.labels import STACK
 from swarmd.api.networks import CARRIER, NODES
+from swarmd.api.releases.payloads import size_error
 from swarmd.api.runtime import images
 from swarmd.api.runtime.env_files import DOTENV_NAME
-from swarmd.ctl.compose.errors import ComposeError, KeyPath
+from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.project import LoadContext, Project
 
 LOCAL_NETWORKS: Final = frozenset({"host", "bridge", "none"})
@@ -61,13 +62,31 @@ def _build_payload(kind: str, stack: str, name: str, section: Section, context: 
         raise ComposeError("needs a file, an environment variable, or external: true", key_path)
     if "driver" in definition:
         _set_driver(spec.driver, definition)
-    elif "content" in definition:
-        spec.data = definition["content"].encode()
-    elif "environment" in definition:
-        spec.data = _read_variable(definition["environment"], context, (*key_path, "environment"))
     else:
-        spec.data = context.read_referenced_file(definition["file"], (*key_path, "file"))
+        spec.data = _read_data(kind, definition, context, key_path)
     return spec
+
+
+def _read_data(
+    kind: str, definition: Mapping[str, Any], context: LoadContext, key_path: KeyPath
+) -> bytes:
+    data: bytes
+    if "content" in definition:
+        data, source = definition["content"].encode(), "the content"
+    elif "environment" in definition:
+        data = _read_variable(definition["environment"], context, (*key_path, "environment"))
+        source = f"the variable {definition['environment']}"
+    else:
+        data = context.read_referenced_file(definition["file"], (*key_path, "file"))
+        source = excerpt(str(context.path(definition["file"])))
+    if not data:  # The manager would take this for an update that keeps the old data.
+        raise ComposeError(
+            f"{source} is empty: restore it, write a blank line to it, or remove the {kind}",
+            key_path,
+        )
+    if problem := size_error(kind, len(data)):
+        raise ComposeError(f"{source} is too large: {problem}", key_path)
+    return data
 
 
 def _read_variable(name: str, context: LoadContext, key_path: KeyPath) -> bytes:

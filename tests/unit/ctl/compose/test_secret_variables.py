@@ -36,3 +36,23 @@ def test_errors(text, environment, message):
     error = stack_error(text, **environment)
     assert message in error
     assert "hush" not in error
+
+
+@pytest.mark.parametrize(
+    ("section", "source", "size", "message"),
+    [
+        ("secrets", "file: f", 0, "secrets.a: /srv/f is empty"),
+        ("configs", "file: f", 0, "configs.a: /srv/f is empty"),
+        ("configs", "content: ''", 0, "configs.a: the content is empty"),
+        ("secrets", "file: f", 500 * 1024, "secrets.a: /srv/f is too large"),
+        ("configs", "environment: VALUE", 1000 * 1024, "the variable VALUE is too large"),
+    ],
+)
+def test_data_that_cannot_be_stored_is_refused(section, source, size, message):
+    text = f"services: {{web: {{image: host}}}}\n{section}: {{a: {{{source}}}}}"
+    assert message in stack_error(text, files={"f": b"x" * size}, VALUE="x" * size)
+
+
+def test_blank_line_is_a_valid_secret():
+    text = FILE.replace("environment: VALUE", "file: f")
+    assert b"\n" == stack(text, files={"f": b"\n"}).secrets["st_a"].data
