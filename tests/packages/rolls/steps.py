@@ -57,7 +57,8 @@ def create_old_cluster(cloud, version, directory):
     """Return three managers of a release, which run its example."""
     source = build_release(version, directory)
     template = cloud.add_server("template", "10.0.0.9")
-    shutil.copytree(source / "dist", template.tree / "srv/old")
+    for system in (template, cloud.client):
+        shutil.copytree(source / "dist", system.tree / "srv/old")
     template.check(f"""
         apt update
         apt install {OLD_PACKAGE} etcd-server
