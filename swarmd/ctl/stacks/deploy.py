@@ -204,18 +204,27 @@ async def _update_payload(
         desired.annotations.labels[VERSION_OF] = base_name(current)
     if current.spec == desired:
         return current
-    try:
-        with wrap_rpc_error("update", kind, desired.annotations.name):
+    if _has_same_drivers(current.spec, spec):
+        with (
+            contextlib.suppress(InvalidArgumentError),
+            wrap_rpc_error("update", kind, desired.annotations.name),
+        ):
             fields = {f"{kind}_id": current.id, f"{kind}_version": current.meta.version}
             await call_for_kind(control, "Update", kind, spec=desired, **fields)
-    except InvalidArgumentError:
-        if kind == "secret" and await keeps_secret(control, current, spec.data):
             return current
-        with wrap_rpc_error("create", kind, spec.annotations.name):
-            created = await secret_versions.create_next(control, kind, spec, current)
-        report(f"Creating {kind} {created.spec.annotations.name}: its data has changed")
-        return created
-    return current
+    if kind == "secret" and await keeps_secret(control, current, spec.data):
+        return current
+    with wrap_rpc_error("create", kind, spec.annotations.name):
+        created = await secret_versions.create_next(control, kind, spec, current)
+    report(f"Creating {kind} {created.spec.annotations.name}: its data has changed")
+    return created
+
+
+def _has_same_drivers(old: Any, new: Any) -> bool:
+    """Compare the fields that an update ignores instead of refusing. A config has no `driver`."""
+    return all(
+        getattr(old, name, None) == getattr(new, name, None) for name in ("templating", "driver")
+    )
 
 
 async def plan_payloads(
@@ -228,21 +237,23 @@ async def plan_payloads(
     for name, spec in specs.items():
         if name not in latest:
             planned[name] = spec
-        elif not await _has_data(control, latest[name], spec.data, warns=warns):
+        elif not await _is_current(control, latest[name], spec, warns=warns):
             taken = map(display_name, await list_all(control, kind))
             planned[name] = next_version(spec, latest[name], taken)
     return planned
 
 
-async def _has_data(
-    control: Control, current: api.Secret | api.Config, data: bytes, *, warns: bool
+async def _is_current(
+    control: Control, current: api.Secret | api.Config, spec: Any, *, warns: bool
 ) -> bool:
+    data: bytes = spec.data
+    has_same_drivers = _has_same_drivers(current.spec, spec)
     if isinstance(current, api.Config):
-        return current.spec.data == data
+        return has_same_drivers and current.spec.data == data
     request = GetSecretMatchRequest(secret_id=current.id, sha256=hashlib.sha256(data).digest())
-    return bool(
-        (await call_releases(control, "GetSecretMatch", request)).matches
-    ) or await keeps_secret(control, current, data, warns=warns)
+    if has_same_drivers and (await call_releases(control, "GetSecretMatch", request)).matches:
+        return True
+    return await keeps_secret(control, current, data, warns=warns)
 
 
 async def keeps_secret(

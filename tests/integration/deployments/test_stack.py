@@ -192,3 +192,30 @@ configs: {c: {file: site.txt}}
     wait(lambda: "three" in logs(), "the third text")
     output_lines(stack(node, "rm", "--detach=false", "v"))
     assert "v_c" not in node.ctl("config", "ls").stdout
+
+
+@pytest.mark.parametrize("kind", ["secret", "config"])
+def test_added_template_driver_creates_a_version(node, files, kind):
+    path, name = files / "t.yml", f"t{kind}"
+    (files / "template").write_text("{{.Service.Name}}\n")
+    text = f"""
+services:
+  web:
+    image: host
+    command: sh -c 'cat "$$CREDENTIALS_DIRECTORY"/t; exec sleep 1000'
+    {kind}s: [t]
+    deploy: {{update_config: {{monitor: 100ms}}}}
+{kind}s:
+  t:
+    file: template
+"""
+    path.write_text(text)
+    output_lines(deploy(node, "-c", str(path), name))
+    path.write_text(f"{text}    template_driver: golang\n")
+    assert f"{name}_t.2" in deploy(node, "--dry-run", "-c", str(path), name).stdout
+    for _ in range(2):
+        output_lines(deploy(node, "-c", str(path), name))
+    assert f"{name}_t.3" not in node.ctl(kind, "ls").stdout
+    logs = ("service", "logs", "--raw", f"{name}_web")
+    wait(lambda: f"{name}_web" in node.ctl(*logs).stdout, "the expanded template")
+    output_lines(stack(node, "rm", "--detach=false", name))
