@@ -53,7 +53,8 @@ def measure_processes(processes: Mapping[str, psutil.Process]) -> Sample:
     for name, process in processes.items():
         if not process.is_running():  # This also detects a reused PID.
             raise psutil.NoSuchProcess(process.pid, name)
-        sample[f"{name} RSS", "MiB"] = process.memory_info().rss / _MEBIBYTE
+        memory = process.memory_info()  # Dropped pages of files would hide growth.
+        sample[f"{name} anonymous memory", "MiB"] = (memory.rss - memory.shared) / _MEBIBYTE
         sample[f"{name} descriptors", ""] = process.num_fds()
         sample[f"{name} threads", ""] = process.num_threads()
     return sample
