@@ -52,7 +52,8 @@ class Pool:
         free, rooms = self.free_bytes, split(self.room(own_bytes), paths)
         if "/tmp" in rooms:
             most = min(_UPLOAD_BYTES, (free + own_bytes) // 2)
-            unassigned = free // (writers + 1) - sum(rooms.values())
+            share = free // (2 * writers) if writers else free  # The writers leave half.
+            unassigned = share - sum(rooms.values())
             rooms["/tmp"] += max(0, min(unassigned, most - own_bytes - rooms["/tmp"]))
         return rooms
 

@@ -154,9 +154,12 @@ class TemporarySpace:
             pool = self._pool()
         growth = (_memory_bytes(spaces) - share.used_bytes for share, spaces in contents)
         writers, offered = sum(added >= MIN_BYTES for added in growth), 0
+        # Full directories do not grow, but each would take its offer at once.
+        blocked = sum(share.was_full for share, _ in contents)
         for share, spaces in contents:
             share.used_bytes = _memory_bytes(spaces)
-            rooms = pool.rooms(share.used_bytes, share.paths, writers)
+            competitors = max(writers, blocked) if share.was_full else writers
+            rooms = pool.rooms(share.used_bytes, share.paths, competitors)
             offered += sum(rooms.values())
             for mount, space in spaces.items():
                 if not (share.was_full or (space.free_bytes and space.free_files)):

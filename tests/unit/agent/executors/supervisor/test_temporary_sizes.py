@@ -36,6 +36,12 @@ def test_writers_share_the_room_for_uploads(writers):
     assert pool.rooms(0, PATHS, writers=0)["/tmp"] > 2 << 20
 
 
+@pytest.mark.parametrize("writers", [2, 6])
+def test_offers_to_writers_leave_half_of_the_free_space(writers):
+    pool = Pool(MEMORY, 0, 0, tasks=20)
+    assert writers * sum(pool.rooms(0, PATHS, writers).values()) <= pool.free_bytes / 2
+
+
 def test_tasks_that_have_not_started_share_the_pool():
     reserved = 0
     for tasks in range(1, 200):
