@@ -48,6 +48,7 @@ BOUNDED = re.compile(
         | Table | Index | SortedList            # hold those pages; other objects count by class
         | NodeInfo.failures | GroupKey | \(library\)\ deque  # for FAILURE_WINDOW_SECONDS
         | _Search.released                      # up to the size of the subnet
+        | Deployment                            # up to 200
         | Deadlines                             # until they are due
     )\b""",
     re.VERBOSE,
