@@ -2,7 +2,7 @@
 
 The programs and commands are in the directory `load`. They record their own events, so the counts
 do not depend on swarmd. The run ends when every count is reached, and fails if a process of swarmd
-exits. The status and a crash restart are timed before and after it, with the load paused.
+exits. It then times the status and a crash restart beside a new server with the same stacks.
 
 Requires mmdebstrap. Set DIST to use a package that is already built.
 """
@@ -45,7 +45,7 @@ class _Step(NamedTuple):
 _STEPS = (_Step("deploy", 1000, 4), _Step("query", 5000, 4), _Step("use_temporary_program", 250, 1))
 _BACKGROUND_EVENTS_PER_YEAR = {"exits": 50_000, "scheduled-runs": 10_000, "megabytes": 10_000}
 _STACKS = 4
-_TIMED_CALLS = 20
+_TIMED_CALLS = 50
 _UNIT = "system.slice/swarmd.service"
 _PERMANENT = ("supervisord", "parent", "manager", "agent")
 _DIRECTORIES = {
@@ -63,32 +63,38 @@ _DIRECTORIES = {
 
 
 def measure(years: float, interval: float, samples: Samples) -> Iterator[Figure]:
-    with _boot() as server:
-        server.check(_call("install_swarmd"))
-        for number in range(_STACKS):
-            server.check(_call("deploy", number))
-        server.check("swarmctl stack deploy --detach -c /srv/load/background.yml background")
-        server.wait("[ -s /run/events/scheduled-runs ]")
+    with _create_cloud() as cloud:
+        server = _set_up_server(cloud, "used", "10.0.0.1")
         processes = _find_processes(server)
         permanent = {name: processes[name] for name in _PERMANENT}
-        yield from _time_operations(server, "start")
-        server.run("swarmd start background")  # It reports the programs that fail on purpose.
         yield from _run_load(server, years, interval, samples, permanent)
-        yield from _time_operations(server, "end")
+        new = _set_up_server(cloud, "new", "10.0.0.2")
+        yield from _time_operations({"new server": new, "after the run": server})
         measure_processes(permanent)
     yield from samples.summarize()
 
 
 @contextlib.contextmanager
-def _boot() -> Iterator[SystemdSystem]:
+def _create_cloud() -> Iterator[Cloud]:
     with tempfile.TemporaryDirectory(dir="/var/tmp") as name:  # /tmp may be a tmpfs.
         directory = Path(name)
         dist = build(directory).package.parent
         with Cloud(create_image(directory, "trixie"), dist, directory, layered=True) as cloud:
             cloud.start_network()
-            server = cloud.add_server("server", "10.0.0.1")
-            shutil.copytree(Path(__file__).with_name("load"), server.tree / "srv/load")
-            yield server
+            yield cloud
+
+
+def _set_up_server(cloud: Cloud, name: str, address: str) -> SystemdSystem:
+    server = cloud.add_server(name, address)
+    shutil.copytree(Path(__file__).with_name("load"), server.tree / "srv/load")
+    server.check(_call("install_swarmd"))
+    for number in range(_STACKS):
+        server.check(_call("deploy", number))
+    # Both report the programs that fail on purpose. The failed deployment stops the schedules.
+    server.run("swarmctl stack deploy --detach=false -c /srv/load/background.yml background")
+    server.run("swarmd start background")
+    server.wait("[ -s /run/events/scheduled-runs ]")
+    return server
 
 
 def _call(function: str, number: int = 0) -> str:
@@ -206,17 +212,28 @@ def _read_counter(file: Path, name: str) -> int:
     return int(dict(line.split() for line in file.read_text().splitlines())[name])
 
 
-def _time_operations(server: SystemdSystem, label: str) -> Iterator[Figure]:
-    """Pause the load, and yield medians. The CPU time of swarmd's unit excludes the client."""
-    server.check("swarmd stop background; sleep 15")
-    usage = server.cgroup / _UNIT / "cpu.stat"
+def _time_operations(servers: dict[str, SystemdSystem]) -> Iterator[Figure]:
+    """Stop the load, and yield medians. The servers take turns, because a host's speed drifts."""
+    for server in servers.values():
+        server.check("swarmd stop background")
+    time.sleep(15)
     for name, function in (("status", "time_status"), ("crash restart", "time_crash_restart")):
-        wall, cpu = [], []
-        for _ in range(_TIMED_CALLS):
-            before = _read_counter(usage, "usage_usec")
-            wall.append(int(server.check(_call(function))))
-            time.sleep(0.3)  # Include the work that follows, such as the removal of an old task.
-            cpu.append(_read_counter(usage, "usage_usec") - before)
-            time.sleep(1)  # The probe has to outlast its `min_uptime`.
-        yield Figure(f"{name}, {label}", statistics.median(wall) / 1000, "ms")
-        yield Figure(f"{name}, CPU time of swarmd, {label}", statistics.median(cpu) / 1000, "ms")
+        rounds = [
+            {label: _time_call(server, function) for label, server in servers.items()}
+            for _ in range(_TIMED_CALLS)
+        ]
+        for label in servers:
+            wall, cpu = zip(*(times[label] for times in rounds), strict=True)
+            yield Figure(f"{name}, {label}", statistics.median(wall), "ms")
+            yield Figure(f"{name}, CPU time of swarmd, {label}", statistics.median(cpu), "ms")
+
+
+def _time_call(server: SystemdSystem, function: str) -> tuple[float, float]:
+    """Return the duration and the CPU time of swarmd's unit, which excludes the client, in ms."""
+    usage = server.cgroup / _UNIT / "cpu.stat"
+    before = _read_counter(usage, "usage_usec")
+    wall = int(server.check(_call(function)))
+    time.sleep(0.3)  # Include the work that follows, such as the removal of an old task.
+    cpu = _read_counter(usage, "usage_usec") - before
+    time.sleep(0.5)  # The probe has to outlast its `min_uptime` before its next turn.
+    return wall / 1000, cpu / 1000
