@@ -149,6 +149,7 @@ async def test_restart_on_the_agent(tmp_path):
         async with node.running() as task_set:
             task_set.apply(complete(*(task for _, task in programs)))
             await node.wait_states(RUNNING=size)
+            await task_set.flush(to_manager=False)  # Keep these reports out of the count.
             rows = Rows(task_set)
             rows.update(time.time())
             with counting() as cost:
