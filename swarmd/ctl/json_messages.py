@@ -181,6 +181,7 @@ class Version(Message):
 
 class Meta(Message):
     version: Version = Version()
+    created_at: float = 0.0
 
 
 class Origin(Message):

@@ -45,7 +45,6 @@ class Operation:
         self.is_quiet = is_quiet
         self._manager = manager
         self._verb = verb
-        self._started_at = time.time()
         self._subject = subject
         self._status = words.command("status" if names[1:] else f"status {names[0]}")
         self._id = os.urandom(_ID_CHARS).hex()[:_ID_CHARS]
@@ -141,7 +140,7 @@ class Operation:
             echo_wrapped(words.brief_error(deployment.cause), err=True)
         for failure in deployment.failures:
             echo_wrapped(words.brief_error(failure.message), err=True)
-            for line in self._output_of(failure):
+            for line in self._output_of(failure, deployment.meta.created_at):
                 echo_wrapped(line.expandtabs(), "  | ", err=True)
         if skipped := [member.name for member in deployment.members if member.pending]:
             self._notify(f"Not {_PAST[self._verb].lower()}: {', '.join(skipped)}")
@@ -157,14 +156,14 @@ class Operation:
             advice = f"rolled back to revision {deployment.restored}, which fails too: {advice}"
         self._notify(f"Failed to {self._verb} {self._subject}: {advice}")
 
-    def _output_of(self, failure: DeploymentFailure) -> Sequence[str]:
+    def _output_of(self, failure: DeploymentFailure, since: float) -> Sequence[str]:
         """Return the stored output, or the current one if that was late or needs another role."""
         if not failure.task_id or list(failure.output) not in ([], ["REDACTED"]):
             return failure.output
         if self._verb == "change":  # the current output may be that of another revision
             return failure.output
         output = self._read(failure.service).details.output
-        return [line.text for line in output if line.at >= self._started_at]
+        return [line.text for line in output if line.at >= since]
 
     def _read(self, service: str, **request: Any) -> Program:
         """Return a service's details, or none if it is gone. 0.6.0 knows only the plain name."""

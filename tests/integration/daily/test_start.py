@@ -10,6 +10,7 @@ import sys
 import psutil
 import pytest
 
+from tests.support.faults.shifted_clock import ShiftedClock, skip_reason
 from tests.support.manual.advice import follow
 from tests.support.nodes.cluster import RealNode, wait
 from tests.support.nodes.shell import Shell
@@ -250,6 +251,16 @@ def test_schedule_implies_a_job(node, shell):
     shell.run("start app -- false")
     assert "| ran" not in shell.run("restart app", 1)
     follow(node, shell.run("start app --mode replicated -- true", 1), "swarmd rm")
+
+
+@pytest.mark.skipif(bool(skip_reason()), reason=skip_reason())
+def test_clients_clock_does_not_select_the_output(shell, tmp_path):
+    clock = ShiftedClock(tmp_path)
+    clock.shift(-3600)
+    shell.run("start app --schedule @yearly -- echo ran")
+    shell.run("restart app")
+    shell.run("start app -- false")
+    assert "| ran" not in shell.run("restart app", 1, **clock.environment)
 
 
 def test_other_programs_keep_their_name(node, shell, tmp_path):
