@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.nodes.cluster import wait
+from tests.support.nodes.cluster import RealNode, wait
 from tests.support.paths import ROOT
 from tests.support.versions.releases import (
     UpgradableNode,
@@ -49,3 +49,21 @@ def test_history_and_canary_survive_an_upgrade_and_a_downgrade():
         assert ["V=1", "V=1", "V=2"] == versions()
         ctl("service rollback -d --to 1 web")
         wait(lambda: versions() == ["V=1"] * 3, "the first revision")
+
+
+def test_manager_without_comparisons_gets_each_changed_secret(tmp_path):
+    def deploy(value):
+        (tmp_path / "key").write_text(value)
+        result = RealNode.ctl(node, "stack", "deploy", "-d", "-c", f"{tmp_path}/app.yml", "app")
+        assert result.returncode == 0, result.stderr
+        return sorted(RealNode.ctl(node, "secret", "ls", "--format={{.Name}}").stdout.split())
+
+    (tmp_path / "app.yml").write_text(
+        "services: {web: {image: host, command: sleep 999, network_mode: host, secrets: [key]}}\n"
+        "secrets: {key: {file: key}}"
+    )
+    with UpgradableNode() as node:
+        node.use(install_release(check_out("1ac778c", node.root / "source"), node.root / "old"))
+        node.start()
+        assert ["app_key"] == deploy("one") == deploy("one")
+        assert ["app_key", "app_key.2"] == deploy("two") == deploy("two")

@@ -175,10 +175,7 @@ def _network_settings(spec: api.NetworkSpec, *, gateways: bool) -> dict[str, obj
 async def _deploy_payloads(
     control: Control, kind: str, stack: Stack, report: Reporter
 ) -> dict[str, Any]:
-    """Create or update the stack's secrets or configs, and return the versions with its data.
-
-    The API never returns secret data, so a change can only be detected by attempting an update.
-    """
+    """Create or update the stack's secrets or configs, and return the versions with its data."""
     specs: Mapping[str, Any] = getattr(stack, f"{kind}s")
     versions = await secret_versions.latest_versions(control, kind, specs)
     for name, spec in specs.items():
@@ -197,34 +194,31 @@ async def _update_payload(
     control: Control, kind: str, current: Any, spec: Any, report: Reporter
 ) -> Any:
     """Update the labels in place, or create a new version if the data has changed."""
-    desired = type(spec)()
-    desired.CopyFrom(spec)
-    desired.annotations.name = current.spec.annotations.name
-    if VERSION_OF in current.spec.annotations.labels:
-        desired.annotations.labels[VERSION_OF] = base_name(current)
-    if current.spec == desired:
-        return current
-    if _has_same_drivers(current.spec, spec):
-        with (
-            contextlib.suppress(InvalidArgumentError),
-            wrap_rpc_error("update", kind, desired.annotations.name),
-        ):
-            fields = {f"{kind}_id": current.id, f"{kind}_version": current.meta.version}
-            await call_for_kind(control, "Update", kind, spec=desired, **fields)
+    try:
+        if await _is_current(control, current, spec, warns=True):
+            await _relabel(control, kind, current, spec, b"")
             return current
-    if kind == "secret" and await keeps_secret(control, current, spec.data):
-        return current
+    except UnimplementedError:  # Before 0.3.0, a manager compares only the data of an update.
+        if _has_same_drivers(current.spec, spec):
+            with contextlib.suppress(InvalidArgumentError):
+                await _relabel(control, kind, current, spec, spec.data)
+                return current
     with wrap_rpc_error("create", kind, spec.annotations.name):
         created = await secret_versions.create_next(control, kind, spec, current)
     report(f"Creating {kind} {created.spec.annotations.name}: its data has changed")
     return created
 
 
-def _has_same_drivers(old: Any, new: Any) -> bool:
-    """Compare the fields that an update ignores instead of refusing. A config has no `driver`."""
-    return all(
-        getattr(old, name, None) == getattr(new, name, None) for name in ("templating", "driver")
-    )
+async def _relabel(control: Control, kind: str, current: Any, spec: Any, data: bytes) -> None:
+    """Give a version the file's labels. Raises InvalidArgumentError if `data` is another value."""
+    desired = type(spec)(annotations=spec.annotations, data=data)
+    desired.annotations.name = current.spec.annotations.name
+    if VERSION_OF in current.spec.annotations.labels:
+        desired.annotations.labels[VERSION_OF] = base_name(current)
+    if data or desired.annotations != current.spec.annotations:
+        with wrap_rpc_error("update", kind, desired.annotations.name):
+            fields = {f"{kind}_id": current.id, f"{kind}_version": current.meta.version}
+            await call_for_kind(control, "Update", kind, spec=desired, **fields)
 
 
 async def plan_payloads(
@@ -246,27 +240,14 @@ async def plan_payloads(
 async def _is_current(
     control: Control, current: api.Secret | api.Config, spec: Any, *, warns: bool
 ) -> bool:
-    data: bytes = spec.data
+    """Return whether a deployment keeps this version. Warn if the file has an earlier value."""
     has_same_drivers = _has_same_drivers(current.spec, spec)
     if isinstance(current, api.Config):
-        return has_same_drivers and current.spec.data == data
-    request = GetSecretMatchRequest(secret_id=current.id, sha256=hashlib.sha256(data).digest())
-    if has_same_drivers and (await call_releases(control, "GetSecretMatch", request)).matches:
-        return True
-    return await keeps_secret(control, current, data, warns=warns)
-
-
-async def keeps_secret(
-    control: Control, current: api.Secret, data: bytes, *, warns: bool = True
-) -> bool:
-    """Return whether a file's changed data is stale. Warn if an earlier version had that data."""
-    if VERSION_OF not in current.spec.annotations.labels:
-        return False
-    request = GetSecretMatchRequest(secret_id=current.id, sha256=hashlib.sha256(data).digest())
-    try:
-        match = await call_releases(control, "GetSecretMatch", request)
-    except UnimplementedError:
-        return False
+        return has_same_drivers and bool(current.spec.data == spec.data)
+    request = GetSecretMatchRequest(secret_id=current.id, sha256=hashlib.sha256(spec.data).digest())
+    match = await call_releases(control, "GetSecretMatch", request)
+    if match.matches or VERSION_OF not in current.spec.annotations.labels:
+        return has_same_drivers and bool(match.matches)
     name, effect = base_name(current), "the stack returns to that value"
     if match.retired:
         effect = (
@@ -276,6 +257,13 @@ async def keeps_secret(
     if match.superseded and warns:
         warn(printable(f"the file of secret {name} has a superseded value, so {effect}"))
     return bool(match.retired)
+
+
+def _has_same_drivers(old: Any, new: Any) -> bool:
+    """Compare the fields that cannot change, apart from the data. A config has no `driver`."""
+    return all(
+        getattr(old, name, None) == getattr(new, name, None) for name in ("templating", "driver")
+    )
 
 
 async def fetch_references(control: Control, stack: Stack) -> dict[str, dict[str, Any]]:

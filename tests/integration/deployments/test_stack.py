@@ -219,3 +219,23 @@ services:
     logs = ("service", "logs", "--raw", f"{name}_web")
     wait(lambda: f"{name}_web" in node.ctl(*logs).stdout, "the expanded template")
     output_lines(stack(node, "rm", "--detach=false", name))
+
+
+@pytest.mark.parametrize("kind", ["secret", "config"])
+def test_changed_labels_keep_the_version(node, files, kind):
+    def deploy_with(value, label):
+        (files / "value").write_text(value)
+        (files / "l.yml").write_text(
+            f"services: {{web: {{image: host, command: sleep 1000, {kind}s: [v]}}}}\n"
+            f"{kind}s: {{v: {{file: value, labels: {{team: {label}}}}}}}"
+        )
+        output_lines(deploy(node, "--detach", "-c", str(files / "l.yml"), "l"))
+        newest = max(node.ctl(kind, "ls", "--format={{.Name}}").stdout.split())
+        (item,) = json.loads(node.ctl(kind, "inspect", *JSON, newest).stdout)
+        return newest, item["Spec"]["Labels"]["team"], item["Version"]["Index"]
+
+    first = deploy_with("one", "a")
+    assert first == deploy_with("one", "a")  # nothing is written
+    assert ("l_v", "b") == deploy_with("one", "b")[:2]
+    assert ("l_v.2", "b") == deploy_with("two", "b")[:2]
+    assert ("l_v.2", "c") == deploy_with("two", "c")[:2]
