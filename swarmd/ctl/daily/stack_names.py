@@ -69,12 +69,16 @@ def refuse_second_copy(
     own, text = {f"{stack}_{service}" for service in services}, history.directory
     members = set(history.revisions[-1].members if history.revisions else ())
     is_gone = text and not os.path.lexists(text) and os.access(Path(text).parent, os.X_OK)
-    if (own == members) if is_gone else (own & members and leads_to(text, directory)):
-        raise FailedPreconditionError(
-            f"stack {stack} already runs these services, from {text}"
-            f"{', which no longer exists' if is_gone else ''}, so nothing was changed: add"
-            f" `--name {stack}` to update it, or `--name {name}` to run both"
-        )
+    if is_gone and own == members:
+        source = f"{text}, which no longer exists"
+    elif own & members and leads_to(text, directory):
+        source = text
+    else:
+        return
+    raise FailedPreconditionError(
+        f"stack {stack} already runs these services, from {source}, so nothing was changed: add"
+        f" `--name {stack}` to update it, or `--name {name}` to run both"
+    )
 
 
 def warn_about_copies(name: str, directory: Path, stacks: Mapping[str, str]) -> None:
