@@ -108,7 +108,7 @@ def pooled_directories(task: api.Task) -> list[str]:
 
 def for_setup(rules: list[PathRule], release: str, available_bytes: int) -> list[PathRule]:
     """Return the rules of a setup command, which writes to its release and needs a large /tmp."""
-    large = temporary_sizes.mount_options(available_bytes * 2 // 3)
+    large = temporary_sizes.mount_options(HOME, available_bytes * 2 // 3)
     named = (RuleKind.HOST, RuleKind.HIDDEN)  # They may be in a volume or runtime directory.
     rules = [
         rule._replace(
@@ -134,7 +134,7 @@ def _system_rules(
         yield from map(path_rules.empty_directory, _SERVICE_DATA)
         yield from optional(RuleKind.HOST, ["/", *_SYSTEM_DATA], read_only=True)
         yield PathRule(RuleKind.PROC, "/proc", read_only=True)
-        smallest = temporary_sizes.mount_options(0)
+        smallest = temporary_sizes.mount_options(_POSTGRESQL_SOCKETS, 0)
         yield PathRule(RuleKind.TMPFS, _POSTGRESQL_SOCKETS, optional=True, options=smallest)
         yield from path_rules.devices()
     else:

@@ -5,7 +5,8 @@ sizes therefore add up to less than the node's pool, and a directory grows as it
 shared tmpfs would let one task take the space of all others.
 
 An upload arrives faster than a directory can grow, so /tmp is the exception. All tasks are offered
-the same free memory there, and the offer shrinks as soon as some of them use it.
+the same free memory there, and the offer shrinks as soon as some of them use it. Tasks that begin
+together can still use up the pool, so /tmp has a minimum size that does not depend on it.
 """
 # ruff: noqa: S108 - these paths are mount points
 
@@ -16,6 +17,7 @@ from typing import Final
 from swarmd.system.sandbox.private_tmpfs import INODE_BYTES
 
 MIN_BYTES: Final = 1 << 20
+_MIN_TMP_BYTES: Final = 4 << 20
 _UPLOAD_BYTES: Final = 256 << 20
 _MIN_FILES: Final = 256
 _BYTES_PER_FILE: Final = 4096 + INODE_BYTES
@@ -64,7 +66,8 @@ def split(room: int, paths: Collection[str]) -> dict[str, int]:
     return {path: room * weight // sum(weights.values()) for path, weight in weights.items()}
 
 
-def mount_options(room: int, data_bytes: int = 0, files: int = 0) -> str:
+def mount_options(path: str, room: int, data_bytes: int = 0, files: int = 0) -> str:
     """Return the limits of a directory with this content."""
     inodes = max(_MIN_FILES, files + room // _BYTES_PER_FILE)
-    return f"size={max(MIN_BYTES, data_bytes + room)},nr_inodes={inodes}"
+    size = max(_MIN_TMP_BYTES if path == "/tmp" else MIN_BYTES, data_bytes + room)
+    return f"size={size},nr_inodes={inodes}"

@@ -83,7 +83,7 @@ class TemporarySpace:
                 share.has_ended = False
                 room = share.first_room = self._pool().room()
         rooms = temporary_sizes.split(room, share.paths)
-        return {path: temporary_sizes.mount_options(size) for path, size in rooms.items()}
+        return {path: temporary_sizes.mount_options(path, size) for path, size in rooms.items()}
 
     def _pool(self) -> Pool:
         if (available := self._available_bytes) is None:
@@ -154,19 +154,16 @@ class TemporarySpace:
             pool = self._pool()
         growth = (_memory_bytes(spaces) - share.used_bytes for share, spaces in contents)
         writers, offered = sum(added >= MIN_BYTES for added in growth), 0
-        # Full directories do not grow, but each would take its offer at once.
-        blocked = sum(share.was_full for share, _ in contents)
         for share, spaces in contents:
             share.used_bytes = _memory_bytes(spaces)
-            competitors = max(writers, blocked) if share.was_full else writers
-            rooms = pool.rooms(share.used_bytes, share.paths, competitors)
+            rooms = pool.rooms(share.used_bytes, share.paths, writers)
             offered += sum(rooms.values())
             for mount, space in spaces.items():
                 if not (share.was_full or (space.free_bytes and space.free_files)):
                     share.was_full = True
                     _report_full(share.name, mount, space)
                 limits = temporary_sizes.mount_options(
-                    rooms[mount.path], space.data_bytes, space.files
+                    mount.path, rooms[mount.path], space.data_bytes, space.files
                 )
                 with contextlib.suppress(OSError):  # It has exited, or has outgrown these limits.
                     mount.resize(limits)

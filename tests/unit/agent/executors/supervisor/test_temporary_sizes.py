@@ -2,7 +2,7 @@
 
 import pytest
 
-from workers.agent.executors.supervisor.temporary_sizes import Pool
+from workers.agent.executors.supervisor.temporary_sizes import Pool, mount_options
 
 MEMORY = 256 << 20
 PATHS = ("/tmp", "/var/tmp", "/dev/shm")
@@ -40,6 +40,13 @@ def test_writers_share_the_room_for_uploads(writers):
 def test_offers_to_writers_leave_half_of_the_free_space(writers):
     pool = Pool(MEMORY, 0, 0, tasks=20)
     assert writers * sum(pool.rooms(0, PATHS, writers).values()) <= pool.free_bytes / 2
+
+
+@pytest.mark.parametrize("used", [MEMORY * 2 // 3, MEMORY * 3 // 4])
+def test_tmp_stays_usable_after_others_have_used_up_the_pool(used):
+    rooms = Pool(MEMORY - used, used, 0, tasks=7).rooms(0, PATHS, writers=0)
+    sizes = [mount_options(path, room).split(",")[0] for path, room in rooms.items()]
+    assert [f"size={mebibytes << 20}" for mebibytes in (4, 1, 1)] == sizes
 
 
 def test_tasks_that_have_not_started_share_the_pool():
