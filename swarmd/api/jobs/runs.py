@@ -85,6 +85,11 @@ def has_failed(service: api.Service) -> bool:
     return UpdateCondition.RUN_FAILED.holds(status) and not is_cancelled
 
 
+def follows_failure(service: api.Service) -> bool:
+    """Return whether a run is in progress, and the last one that has finished failed."""
+    return is_running(service) and UpdateCondition.RUN_FOLLOWS_FAILURE.holds(service.update_status)
+
+
 def is_idle(service: api.Service) -> bool:
     """Return whether a scheduled job is between runs, so that none of its tasks should run."""
     return has_schedule(service) and not is_running(service)
@@ -144,6 +149,8 @@ def wait_for_first(service: api.Service) -> None:
 def begin(service: api.Service, now: float, cause: str) -> int:
     """Start the next run and return its number."""
     job, status = service.job_status, service.update_status
+    if has_failed(service) or follows_failure(service):
+        cause = UpdateCondition.RUN_FOLLOWS_FAILURE.text(cause)
     job.job_iteration.index += 1
     job.last_execution.CopyFrom(times.timestamp(now))
     status.Clear()
@@ -206,12 +213,12 @@ def apply_spec_change(service: api.Service, old: api.Service, now: float) -> Non
 
     A forced update starts a run, as for any job. Other updates wait for the schedule.
     """
+    service.update_status.CopyFrom(old.update_status)
     if service.spec.task.force_update != old.spec.task.force_update:
         begin(service, now, BY_COMMAND)
     elif not has_schedule(old):
         _add_schedule(service, old, now)
     else:
-        service.update_status.CopyFrom(old.update_status)
         if not is_running(old):
             service.update_status.state = _State.COMPLETED  # else clients report a failed update
         if _timing(service) != _timing(old):

@@ -250,6 +250,9 @@ def test_schedule_implies_a_job(node, shell):
     assert "| ran" in shell.run("logs app")
     shell.run("start app -- false")
     assert "| ran" not in shell.run("restart app", 1)
+    shell.run("start app -- sleep 1")
+    shell.run("restart app")  # the earlier failure does not end the wait
+    shell.run("status --check app")
     follow(node, shell.run("start app --mode replicated -- true", 1), "swarmd rm")
 
 

@@ -105,6 +105,10 @@ UPDATES = {
         UpdateCondition.RUN_REPLACES: "run 3 began",
         UpdateCondition.RUN_REPLACES_AGAIN: "run 3 began",
     },
+    "run 3 began, after a failed run": {
+        UpdateCondition.RUN: "3 began, after a failed run",
+        UpdateCondition.RUN_FOLLOWS_FAILURE: "run 3 began",
+    },
     "no run yet: it waits for its schedule": {},
 }
 NODES = {
