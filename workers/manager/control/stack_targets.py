@@ -38,28 +38,31 @@ def choose(tx: ReadTx, history: StackHistory) -> int:
         for item in reversed(known)
         if item.number <= first.number and item.members and not stack_history.has_failed(item)
     )
-    secrets, skipped = secret_rotation.of_stack(tx, history), None
+    secrets, skipped, target = secret_rotation.of_stack(tx, history), None, None
     for item in good:
         if _changes(tx, history, item, secrets):
-            if skipped:
-                _refuse_after_deployed_secret(tx, history, skipped, item)
-            return item.number
+            target = item
+            break
         skipped = item
-    return first.number
+    if skipped:
+        _refuse_after_deployed_secret(tx, history, skipped, target)
+    return (target or first).number
 
 
 def _refuse_after_deployed_secret(
-    tx: ReadTx, history: StackHistory, skipped: StackRevision, target: StackRevision
+    tx: ReadTx, history: StackHistory, skipped: StackRevision, target: StackRevision | None
 ) -> None:
-    """Keep the rollback of a deployment that only changed a secret from undoing an earlier one."""
+    """Refuse to roll back a changed secret, which would undo an earlier deployment or nothing."""
     later = (item.note.origin.client for item in history.revisions if item.number > skipped.number)
     actions = {item.action for item in filter(None, map(tx.deployments.get, later))}
     if Deployment.DEPLOY in actions and _changes(tx, history, skipped, {}):
-        raise FailedPreconditionError(
+        problem = (
             f"the last deployment of {history.name} only changed a secret, which a rollback keeps:"
-            " restore the secret's old value and deploy again, or add"
-            f" `--to {target.number}` to return to the release before this one"
+            " restore the secret's old value and deploy again"
         )
+        if target:
+            problem += f", or add `--to {target.number}` to return to the release before this one"
+        raise FailedPreconditionError(problem)
 
 
 def after_failure(history: StackHistory, changed: Iterable[api.Service]) -> StackRevision | None:

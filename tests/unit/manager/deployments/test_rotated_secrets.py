@@ -77,6 +77,17 @@ async def test_rollback_of_a_deployed_secret_keeps_the_release(plane, key):
     assert (1, "key.2") == live(plane)
 
 
+async def test_rollback_of_a_deployed_secret_fails_without_an_earlier_release(plane):
+    await plane.run(with_secret(member("web", 1), await create(plane, "key", b"one")))
+    second = await create(plane, "key.2", b"two", {labels.VERSION_OF: "key"})
+    spec = with_secret(member("web", 1), second)
+    spec.task.container.secrets[0].secret_name = "key.2"
+    await plane.run(spec)
+    with pytest.raises(FailedPreconditionError, match=r"only changed a secret.*deploy again$"):
+        await plane.run(action=Deployment.ROLLBACK)
+    assert (1, "key.2") == live(plane)
+
+
 async def test_rollback_of_a_failed_rotation_names_the_old_secret(plane, key):
     plane.behaviour = lambda task: (
         State.RUNNING if task.spec.container.secrets[0].secret_id == key.id else State.FAILED
