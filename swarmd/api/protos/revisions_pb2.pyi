@@ -409,6 +409,7 @@ class StackHistory(_message.Message):
     DIRECTORY_FIELD_NUMBER: _builtins.int
     FILE_CHOICES_FIELD_NUMBER: _builtins.int
     REJECTED_FIELD_NUMBER: _builtins.int
+    EARLIER_DIRECTORIES_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """Derived from the name."""
     name: _builtins.str
@@ -434,6 +435,10 @@ class StackHistory(_message.Message):
         digest of the spec that was undone, or no bytes if a removal was. Since 0.8.0.
         """
 
+    @_builtins.property
+    def earlier_directories(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The first and the most recent of the directories before `directory`. Since 0.8.0."""
+
     def __init__(
         self,
         *,
@@ -446,10 +451,11 @@ class StackHistory(_message.Message):
         directory: _builtins.str = ...,
         file_choices: Global___FileChoices | None = ...,
         rejected: _abc.Mapping[_builtins.str, _builtins.bytes] | None = ...,
+        earlier_directories: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["file_choices", b"file_choices", "meta", b"meta"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "file_choices", b"file_choices", "id", b"id", "meta", b"meta", "name", b"name", "rejected", b"rejected", "removed", b"removed", "retired_secrets", b"retired_secrets", "revisions", b"revisions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "earlier_directories", b"earlier_directories", "file_choices", b"file_choices", "id", b"id", "meta", b"meta", "name", b"name", "rejected", b"rejected", "removed", b"removed", "retired_secrets", b"retired_secrets", "revisions", b"revisions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -689,6 +695,7 @@ class ListStackRevisionsResponse(_message.Message):
     DIRECTORY_FIELD_NUMBER: _builtins.int
     FILE_CHOICES_FIELD_NUMBER: _builtins.int
     REJECTED_FIELD_NUMBER: _builtins.int
+    EARLIER_DIRECTORIES_FIELD_NUMBER: _builtins.int
     warning: _builtins.str
     directory: _builtins.str
     """As in StackHistory."""
@@ -702,6 +709,8 @@ class ListStackRevisionsResponse(_message.Message):
     def file_choices(self) -> Global___FileChoices: ...
     @_builtins.property
     def rejected(self) -> _containers.ScalarMap[_builtins.str, _builtins.bytes]: ...
+    @_builtins.property
+    def earlier_directories(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
@@ -711,10 +720,11 @@ class ListStackRevisionsResponse(_message.Message):
         directory: _builtins.str = ...,
         file_choices: Global___FileChoices | None = ...,
         rejected: _abc.Mapping[_builtins.str, _builtins.bytes] | None = ...,
+        earlier_directories: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["file_choices", b"file_choices"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "file_choices", b"file_choices", "problems", b"problems", "rejected", b"rejected", "revisions", b"revisions", "warning", b"warning"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "earlier_directories", b"earlier_directories", "file_choices", b"file_choices", "problems", b"problems", "rejected", b"rejected", "revisions", b"revisions", "warning", b"warning"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -66,19 +66,26 @@ def refuse_second_copy(
     history: ListStackRevisionsResponse,
 ) -> None:
     """Refuse a new stack if another runs its services from here, or has moved here."""
-    own, text = {f"{stack}_{service}" for service in services}, history.directory
+    own, last = {f"{stack}_{service}" for service in services}, history.directory
     members = set(history.revisions[-1].members if history.revisions else ())
-    is_gone = text and not os.path.lexists(text) and os.access(Path(text).parent, os.X_OK)
-    if is_gone and own == members:
-        source = f"{text}, which no longer exists"
-    elif own & members and leads_to(text, directory):
-        source = text
+    if not own & members:
+        return
+    if any(leads_to(text, directory) for text in (last, *history.earlier_directories)):
+        source = str(directory)
+    elif _is_gone(last) and (own <= members or members <= own):  # Many projects have a `db`.
+        source = f"{last}, which no longer exists"
     else:
         return
     raise FailedPreconditionError(
         f"stack {stack} already runs these services, from {source}, so nothing was changed: add"
         f" `--name {stack}` to update it, or `--name {name}` to run both"
     )
+
+
+def _is_gone(directory: str) -> bool:
+    """A directory without a parent does not count, because it may be on another computer."""
+    parent = Path(directory).parent
+    return bool(directory) and not os.path.lexists(directory) and os.access(parent, os.X_OK)
 
 
 def warn_about_copies(name: str, directory: Path, stacks: Mapping[str, str]) -> None:

@@ -162,9 +162,15 @@ def test_renamed_directory_does_not_run_a_second_copy(node):
     before = node.settled()
     second = Shell(node, first.directory.rename(node.root / "twobot"))
     assert "add `--name onebot` to update it" in " ".join(second.run("deploy", 1).split())
+    text = (file := second.directory / "compose.yml").read_text()
+    for edited in (text.partition("  bot:")[0], f"{text}  chat: *app", text):
+        file.write_text(edited)
+        assert "which no longer exists" in " ".join(second.run("deploy --dry-run", 1).split())
     other = project(node, "unrelated", COMPOSE.replace("web:", "mailer:"))
     other.run("deploy --dry-run")
     second.run("deploy --name onebot")
+    assert "onebot already runs these services" in " ".join(second.run("deploy", 1).split())
+    project(node, "workspace", text).run("deploy --name onebot")
     assert "onebot already runs these services" in " ".join(second.run("deploy", 1).split())
     assert node.settled() == before
     second.run("rm onebot")

@@ -73,6 +73,7 @@ class ReleasesApi(ReleasesServicer):
             problems=_non_empty(problems),
             warning=_recording_warning(tx),
             directory=stack.directory,
+            earlier_directories=stack.earlier_directories,
             file_choices=stack.file_choices,
             rejected=stack.rejected,
         )

@@ -57,6 +57,7 @@ from workers.manager.orchestrators import manual_starts
 _RETAINED_PER_SUBJECT: Final = 10
 _RETAINED: Final = 200
 _UNLISTED_SECONDS: Final = 120.0  # lets the client of an operation reconnect and read its outcome
+_RECENT_DIRECTORIES: Final = 10
 _MAX_PATH_CHARS: Final = 4096
 Operation = StartOperationRequest | AwaitChangesRequest | StartRemovalRequest
 
@@ -172,6 +173,10 @@ class Plan:
         request, history = self.request, stack_history.read(self.tx, self.request.subject)
         has_choices = request.HasField("file_choices")
         if history.revisions and (has_choices or history.directory != request.directory):
+            earlier = history.earlier_directories
+            if history.directory not in ("", request.directory, *earlier):
+                earlier.append(history.directory)
+                del earlier[1:-_RECENT_DIRECTORIES]
             history.directory = request.directory[:_MAX_PATH_CHARS]
             if has_choices:
                 history.file_choices.CopyFrom(request.file_choices)

@@ -6,6 +6,7 @@ import pytest
 
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.revisions_pb2 import ListStackRevisionsRequest
 from swarmd.errors import FailedPreconditionError
 from tests.unit.manager.common.history.releases import client, spec
 from tests.unit.manager.control_plane import State
@@ -288,3 +289,12 @@ async def test_rollback_to_an_earlier_service_of_the_same_name_gets_an_unused_ve
     await plane.run(member("db", 1), member("web", 2))
     result = await plane.run(action=Deployment.ROLLBACK, revision=1)
     assert (Deployment.SUCCEEDED, [1]) == (result.state, plane.versions())
+
+
+async def test_stack_remembers_its_first_and_its_recent_directories(plane):
+    for name in ("srv", "srv", *range(20), 18):
+        await plane.run(member("web", 1), directory=f"/{name}")
+    request = ListStackRevisionsRequest(name="shop")
+    history = await plane.api.ListStackRevisions(request, client())
+    assert "/18" == history.directory
+    assert ["/srv", *(f"/{number}" for number in range(10, 20))] == history.earlier_directories
