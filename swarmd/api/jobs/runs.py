@@ -81,8 +81,9 @@ def has_failed(service: api.Service) -> bool:
     if status.state == _State.PAUSED:
         return True
     # A spec change resets the state for Docker's clients, and keeps the message.
-    is_cancelled = UpdateCondition.RUN_CANCELLED.holds(status)
-    return UpdateCondition.RUN_FAILED.holds(status) and not is_cancelled
+    if UpdateCondition.RUN_CANCELLED.holds(status):
+        return UpdateCondition.RUN_FOLLOWS_FAILURE.holds(status)
+    return UpdateCondition.RUN_FAILED.holds(status)
 
 
 def follows_failure(service: api.Service) -> bool:
@@ -224,7 +225,8 @@ def apply_spec_change(service: api.Service, old: api.Service, now: float) -> Non
         if _timing(service) != _timing(old):
             reset_schedule(service, now)
         if is_running(old) and stopping.is_stopped(service.spec):
-            end(service, now, STOPPED)
+            after_failure = UpdateCondition.RUN_FOLLOWS_FAILURE.text(STOPPED)
+            end(service, now, after_failure if follows_failure(old) else STOPPED)
 
 
 def _add_schedule(service: api.Service, old: api.Service, now: float) -> None:

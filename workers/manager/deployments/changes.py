@@ -88,7 +88,11 @@ def awaits_run(tx: ReadTx, member: Member) -> bool:
     if not (member.pending and member.change == Deployment.RESTART_SERVICE):
         return False
     service = tx.services.get(member.service_id)
-    if service is None or not (runs.has_schedule(service) and runs.is_running(service)):
+    return bool(service and _keeps_run(service) and services.job_iteration(service) == member.run)
+
+
+def _keeps_run(service: api.Service) -> bool:
+    if not (runs.has_schedule(service) and runs.is_running(service)):
         return False
     return options.of_service(service.spec).schedule_overlap != Overlap.REPLACE
 
@@ -124,13 +128,16 @@ def _apply(
 def _restart(
     tx: WriteTx, member: Member, service: api.Service, note: RevisionNote, rng: Random
 ) -> api.Service:
-    request = api.UpdateServiceRequest(
-        service_id=service.id,
-        service_version=service.meta.version,
-        spec=switching.forced(service.spec),
-        all_at_once=member.all_at_once,
-    )
-    service = service_writes.update(tx, request, note)
+    if runs.has_schedule(service) and stopping.is_stopped(service.spec):
+        raise FailedPreconditionError("it was stopped before the run could start")
+    if not _keeps_run(service):  # Otherwise, a run has started since the request.
+        request = api.UpdateServiceRequest(
+            service_id=service.id,
+            service_version=service.meta.version,
+            spec=switching.forced(service.spec),
+            all_at_once=member.all_at_once,
+        )
+        service = service_writes.update(tx, request, note)
     member.run = services.job_iteration(service) if runs.has_schedule(service) else 0
     for task in tx.tasks.find(by.service(service.id)) if member.is_named else ():
         if tasks.is_stopped_replica(task):

@@ -189,6 +189,7 @@ def _new_member(
 ) -> Deployment.Member:
     member = Deployment.Member(change=change, pending=bool(change))
     changes.observe(tx, member, service)
+    member.run = services.job_iteration(service)
     if task is not None:
         replicas.select(tx, member, service, task)
     return member

@@ -3,6 +3,7 @@
 import pytest
 
 from swarmd.api import labels, tasks
+from swarmd.api.jobs import runs
 from swarmd.api.protos.deployments_pb2 import (
     Deployment,
     ListDeploymentsRequest,
@@ -184,3 +185,49 @@ async def test_restart_of_a_scheduled_job_follows_its_overlap_policy(plane, over
     await plane.report(task, State.COMPLETE)
     assert (await plane.finish(second)).state == Deployment.SUCCEEDED
     assert plane.get(first).state == (Deployment.SUCCEEDED if waits else Deployment.FAILED)
+
+
+async def begin_waiting_restart(plane, cron, overlap="skip"):
+    """Return a job's active task, and a restart that waits for it."""
+    job = migration(1)
+    job.annotations.name = "report"
+    job.annotations.labels.update({labels.CRON: cron, labels.CRON_OVERLAP: overlap})
+    plane.slow.add(("report", 1))
+    await plane.run(job)
+    await plane.wait(70)
+    (task,) = plane.running(plane.service("report"))
+    return task, await plane.begin_operation(RESTART, service_ids=[task.service_id])
+
+
+async def test_stop_cancels_a_waiting_restart(plane):
+    task, restart = await begin_waiting_restart(plane, "@every 60s")
+    await operate(plane, STOP, service_ids=[task.service_id])
+    result = await plane.finish(restart)
+    assert (Deployment.FAILED, {}) == (result.state, running(plane, "report"))
+    assert "it was stopped" in result.cause
+
+
+async def test_queued_run_serves_a_waiting_restart(plane):
+    task, restart = await begin_waiting_restart(plane, "@every 20s", "queue")
+    for _ in range(2):
+        assert Deployment.RUNNING == plane.get(restart).state
+        await plane.report(task, State.COMPLETE)
+        await plane.wait(30)
+        (task,) = plane.running(plane.service("report"))
+    assert Deployment.SUCCEEDED == plane.get(restart).state
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+async def test_cancelled_run_keeps_the_earlier_result(plane, has_failed):
+    job = migration(1)
+    job.annotations.name, job.annotations.labels[labels.CRON] = "report", "@every 100h"
+    await plane.run(job)
+    target = {"service_ids": [plane.service("report").id]}
+    plane.broken = {("report", 1)} if has_failed else set()
+    await plane.finish(await plane.begin_operation(RESTART, **target))
+    plane.broken, plane.slow = set(), {("report", 1)}
+    await plane.begin_operation(RESTART, **target)
+    await plane.wait(10)
+    await operate(plane, STOP, **target)
+    await operate(plane, START, **target)
+    assert has_failed == runs.has_failed(plane.service("report"))
