@@ -123,7 +123,7 @@ class Subscription:
             self._pending.pop(task.id, None)
             self._without_tasks.discard(task.node_id)
             return self._add_nodes([task.node_id])
-        if not tasks.has_completed(task):  # a rollback may have skipped it
+        if task.id in self._task_ids and not tasks.has_completed(task):  # a rollback may skip it
             self._pending[task.id] = f"task {tasks.name(task)} has not been scheduled"
         return []
 

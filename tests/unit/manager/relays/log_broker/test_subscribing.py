@@ -125,6 +125,7 @@ async def test_unscheduled_task_is_reported(harness: BrokerHarness):
 
 async def test_unstarted_service_tasks_are_skipped(harness: BrokerHarness):
     await harness.task("", api.TaskState.PENDING)
+    await harness.task("", api.TaskState.SHUTDOWN)
     await harness.task("n1", api.TaskState.PREPARING)
     assert [] == await harness.subscribe(service_ids=["web"]).read_all()
 
