@@ -54,6 +54,7 @@ from workers.manager.features.data import inventory, move_steps
 from workers.manager.features.maintenance import forecast, rebalance
 from workers.manager.orchestrators import (
     job_plan,
+    jobs,
     move_plan,
     new_task,
     reaper,
@@ -459,6 +460,7 @@ def schedule_that_never_triggers(patch):
 def update_that_leaves_a_waiting_run_alone(patch):
     use_frequent_jobs(patch, has_dependency=True)
     patch.setattr(service_writes, "_delete_waiting_tasks", lambda tx, service, old: None)
+    patch.setattr(jobs, "_waits_with_old_spec", lambda tx, service, task: False)
 
 
 # --- moves and node loss

@@ -66,3 +66,16 @@ async def test_run_that_has_started_finishes_with_its_spec(plane, mode):
     (task,) = plane.running(plane.service("report"))
     await plane.apply(job("report", 2, mode))
     assert [task] == plane.running(plane.service("report"))
+
+
+async def test_run_without_a_node_gets_corrected_constraints(plane):
+    plane.behaviour = lambda _: State.RUNNING
+    report = job("report", 1)
+    del report.annotations.labels[labels.DEPENDS_ON]
+    report.task.placement.constraints.append("node.hostname==missing")
+    await plane.apply(report)
+    await plane.wait(65)
+    assert [State.PENDING] == [task.status.state for task in plane.tasks(plane.service("report"))]
+    report.task.ClearField("placement")
+    await plane.apply(report)
+    assert 1 == len(plane.running(plane.service("report")))
