@@ -88,7 +88,9 @@ def awaits_run(tx: ReadTx, member: Member) -> bool:
     if not (member.pending and member.change == Deployment.RESTART_SERVICE):
         return False
     service = tx.services.get(member.service_id)
-    return bool(service and _keeps_run(service) and services.job_iteration(service) == member.run)
+    if service is None or not _keeps_run(service):
+        return False
+    return member.run in (0, services.job_iteration(service))  # Before 0.8.0, it is not recorded.
 
 
 def _keeps_run(service: api.Service) -> bool:

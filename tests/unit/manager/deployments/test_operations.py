@@ -207,6 +207,22 @@ async def test_stop_cancels_a_waiting_restart(plane):
     assert "it was stopped" in result.cause
 
 
+async def test_restart_from_an_older_manager_keeps_waiting(plane):
+    task, restart = await begin_waiting_restart(plane, "@every 60s")
+
+    def forget_run(tx):
+        stored = tx.deployments.copy(plane.get(restart).id)
+        stored.members[0].ClearField("run")
+        tx.deployments.update(stored)
+
+    await plane.store.update(forget_run)
+    await plane.wait(5)
+    plane.slow.clear()
+    await plane.report(task, State.COMPLETE)
+    assert Deployment.SUCCEEDED == (await plane.finish(restart)).state
+    assert task.job_iteration.index + 1 == plane.service("report").job_status.job_iteration.index
+
+
 async def test_queued_run_serves_a_waiting_restart(plane):
     task, restart = await begin_waiting_restart(plane, "@every 20s", "queue")
     for _ in range(2):
