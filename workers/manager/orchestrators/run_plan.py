@@ -1,8 +1,11 @@
 """State transitions of a scheduled job.
 
 When a run is due, it starts if the job is idle. Otherwise the overlap policy skips it, queues it or
-replaces the active run. A run ends when its tasks finish, and fails if it times out. All state is
-stored in the service, so a new leader reaches the same decisions.
+replaces the active run. A run ends when its tasks finish, and fails if it times out.
+
+All state is stored in the service, except `led_since`, the time when this manager became the
+leader. A timeout counts from then at the earliest, because the run may have ended unreported
+during an outage, or may have to start over.
 """
 
 from swarmd import api
@@ -14,7 +17,7 @@ from swarmd.api.jobs.schedules import Overlap, Schedule
 
 
 def step(
-    service: api.Service, schedule: Schedule, result: str | None, now: float
+    service: api.Service, schedule: Schedule, result: str | None, now: float, led_since: float
 ) -> api.Service | None:
     """Return an updated copy of the service, or None if nothing needs to change.
 
@@ -27,7 +30,7 @@ def step(
         runs.reset_schedule(updated, now)
         return updated
     if runs.is_running(service):
-        failure = result or _timeout_error(service, schedule, now)
+        failure = result or _timeout_error(service, schedule, now, led_since)
         if failure or result is not None:
             runs.end(updated, now, failure)
             return updated
@@ -61,19 +64,19 @@ def fail_if_next_is_due(
     return updated
 
 
-def wake_at(service: api.Service, schedule: Schedule, now: float) -> float | None:
+def wake_at(service: api.Service, schedule: Schedule, now: float, led_since: float) -> float | None:
     """Return the time of the next run or timeout, if any."""
     deadlines = [runs.next_at(service, schedule, now)]
     if runs.is_running(service) and schedule.timeout_seconds is not None:
-        deadlines.append(runs.started_at(service) + schedule.timeout_seconds)
+        deadlines.append(max(runs.started_at(service), led_since) + schedule.timeout_seconds)
     return min(
         (deadline for deadline in deadlines if deadline is not None and deadline > now),
         default=None,
     )
 
 
-def _timeout_error(service: api.Service, schedule: Schedule, now: float) -> str:
+def _timeout_error(service: api.Service, schedule: Schedule, now: float, led_since: float) -> str:
     timeout = schedule.timeout_seconds
-    if timeout is None or now < runs.started_at(service) + timeout:
+    if timeout is None or now < max(runs.started_at(service), led_since) + timeout:
         return ""
     return f"timed out after {times.format_duration(timeout)}"

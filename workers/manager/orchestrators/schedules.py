@@ -25,6 +25,8 @@ class Schedules(TimedLoop):
     Each job has a deadline, which is infinite if only an event can change the job.
     """
 
+    _led_since = math.inf
+
     def selects(self) -> Sequence[Select[Any]]:
         return (
             Select(api.Service, where=_is_relevant),
@@ -43,7 +45,9 @@ class Schedules(TimedLoop):
 
     async def reconcile(self) -> None:
         now = self.clock.now()
-        change, needs_change = partial(advance, rng=self.rng), partial(self._needs_change, now=now)
+        self._led_since = min(self._led_since, now)  # the clock may have been set back
+        change = partial(advance, led_since=self._led_since, rng=self.rng)
+        needs_change = partial(self._needs_change, now=now)
         due = [key for key in self.take_due(now) if self.guard.test(needs_change, key)]
         for service_id in due:
             self.deadlines.set(service_id, 0.0)  # check again after the change
@@ -59,9 +63,9 @@ class Schedules(TimedLoop):
         schedule = _read_schedule(service)
         if service is None or schedule is None:
             return False
-        if _next_step(tx, service, schedule, now) is not None:
+        if _next_step(tx, service, schedule, now, self._led_since) is not None:
             return True
-        wake_at = run_plan.wake_at(service, schedule, now)
+        wake_at = run_plan.wake_at(service, schedule, now, self._led_since)
         self.deadlines.set(service_id, wake_at if wake_at is not None else math.inf)
         return False
 
@@ -75,13 +79,15 @@ class Schedules(TimedLoop):
         return task.service_id in self.deadlines and (is_over or isinstance(event, Deleted))
 
 
-def advance(tx: WriteTx, service_id: str, now: float, rng: Random) -> api.Service | None:
+def advance(
+    tx: WriteTx, service_id: str, now: float, led_since: float, rng: Random
+) -> api.Service | None:
     """Start or end a run, and start the failure hook in the same transaction if needed."""
     service = tx.services.get(service_id)
     schedule = _read_schedule(service)
     if service is None or schedule is None:
         return None
-    changed = _next_step(tx, service, schedule, now)
+    changed = _next_step(tx, service, schedule, now, led_since)
     if changed is None:
         return None
     if schedule.on_failure and runs.is_running(service) and runs.has_failed(changed):
@@ -90,7 +96,7 @@ def advance(tx: WriteTx, service_id: str, now: float, rng: Random) -> api.Servic
 
 
 def _next_step(
-    tx: ReadTx, service: api.Service, schedule: schedules.Schedule, now: float
+    tx: ReadTx, service: api.Service, schedule: schedules.Schedule, now: float, led_since: float
 ) -> api.Service | None:
     result = None
     if runs.is_running(service):
@@ -102,7 +108,7 @@ def _next_step(
             ended = run_plan.fail_if_next_is_due(service, schedule, job_plan.INTERRUPTED, now)
             if ended is not None:
                 return ended
-    return run_plan.step(service, schedule, result, now)
+    return run_plan.step(service, schedule, result, now, led_since)
 
 
 def _read_schedule(service: api.Service | None) -> schedules.Schedule | None:

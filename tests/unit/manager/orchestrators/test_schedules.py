@@ -224,6 +224,31 @@ async def test_timeout_stops_and_fails_run():
         assert "run 1 failed after 1m30s: timed out after 1m30s" == status_message(cluster, backup)
 
 
+@pytest.mark.parametrize("has_completed", [False, True])
+async def test_timeout_starts_again_after_an_outage(has_completed):
+    async with Cluster() as cluster:
+        await begin(cluster, backup := job("14 22 * * *", timeout="90s"))
+        await cluster.advance(MINUTE)
+        await cluster.stop()
+        await cluster.advance(HOUR)
+        await cluster.start_leader()
+        await cluster.advance(89)
+        (task,) = cluster.running(backup)
+        if has_completed:
+            await cluster.report(task, State.COMPLETE)
+        await cluster.advance(1)
+        assert [] == cluster.running(backup)
+        assert has_completed != ("timed out after 1m30s" in status_message(cluster, backup))
+
+
+async def test_timeout_applies_after_the_clock_is_set_back():
+    async with Cluster() as cluster:
+        await begin(cluster, backup := job("14 * * * *", timeout="90s"))
+        cluster.clock.set(seconds=-24 * HOUR)
+        await cluster.advance(HOUR + 3 * MINUTE)
+        assert "timed out after 1m30s" in status_message(cluster, backup)
+
+
 async def test_new_leader_does_not_skip_or_repeat_run():
     async with Cluster() as cluster:
         cluster.behaviour = lambda task: State.COMPLETE
