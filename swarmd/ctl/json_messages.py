@@ -120,6 +120,7 @@ class Program(Message):
     is_endpoint: bool = False
     supervisor_names: str = ""
     slots: Sequence[int] = ()
+    recovering_task_ids: Sequence[str] = ()
 
 
 class Target(Message):

@@ -45,7 +45,8 @@ def _rows(service: ServiceState) -> Iterator[tuple[Absence, bool]]:
             yield Absence(name, 0, state, service.reason), False
         return
     is_about_service = service.has_problem and not (service.desired or service.replicas)
-    if is_about_service or state in (State.OVERDUE, State.PAUSED):
+    is_about_run = service.has_schedule and state is State.FAILED
+    if is_about_service or is_about_run or state in (State.OVERDUE, State.PAUSED):
         yield Absence(name, 0, state, clean(service.reason)), state is State.PAUSED
     if state is not State.OVERDUE:
         for item in service.replicas:

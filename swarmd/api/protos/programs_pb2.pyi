@@ -249,6 +249,7 @@ class Program(_message.Message):
     IS_ENDPOINT_FIELD_NUMBER: _builtins.int
     SLOTS_FIELD_NUMBER: _builtins.int
     SUPERVISOR_NAMES_FIELD_NUMBER: _builtins.int
+    RECOVERING_TASK_IDS_FIELD_NUMBER: _builtins.int
     stack: _builtins.str
     up_since: _builtins.float
     """When the youngest running replica started."""
@@ -272,6 +273,10 @@ class Program(_message.Message):
     def slots(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """Only in an agent's report: the numbers of the replicas on its node."""
 
+    @_builtins.property
+    def recovering_task_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The tasks of a scheduled job's active run, if its problem is the failure of an earlier run."""
+
     def __init__(
         self,
         *,
@@ -287,10 +292,11 @@ class Program(_message.Message):
         is_endpoint: _builtins.bool = ...,
         slots: _abc.Iterable[_builtins.int] | None = ...,
         supervisor_names: _builtins.str = ...,
+        recovering_task_ids: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "state", b"state"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "has_crashed", b"has_crashed", "is_down", b"is_down", "is_endpoint", b"is_endpoint", "last_run_at", b"last_run_at", "next_run_at", b"next_run_at", "said", b"said", "slots", b"slots", "stack", b"stack", "state", b"state", "supervisor_names", b"supervisor_names", "up_since", b"up_since"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "has_crashed", b"has_crashed", "is_down", b"is_down", "is_endpoint", b"is_endpoint", "last_run_at", b"last_run_at", "next_run_at", b"next_run_at", "recovering_task_ids", b"recovering_task_ids", "said", b"said", "slots", b"slots", "stack", b"stack", "state", b"state", "supervisor_names", b"supervisor_names", "up_since", b"up_since"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -41,6 +41,7 @@ def program(summary: Summary, replica: Replica | None = None, limit: int = 0) ->
         state.has_problem = replica.has_problem
     worst = replica or summary.worst
     started_at = runs.started_at(service) if runs.has_schedule(service) else 0.0
+    is_recovering = runs.follows_failure(service) and state.state == State.FAILED
     return Program(
         state=state,
         stack=service.spec.annotations.labels.get(labels.STACK, ""),
@@ -51,6 +52,7 @@ def program(summary: Summary, replica: Replica | None = None, limit: int = 0) ->
         last_run_at=started_at,
         is_down=state.has_problem,
         is_endpoint=endpoint_variables.is_endpoint(service.spec.task.container.env),
+        recovering_task_ids=[item.task.id for item in replicas if is_recovering],
         has_crashed=state.last_failure.at > started_at
         and state.state in _AFTER_CRASH
         and (worst is None or state.state == State.PAUSED or _last_exit_failed(worst)),

@@ -258,6 +258,14 @@ RULES: Final[tuple[Rule, ...]] = (
     ),
     Rule("A replica has a problem", lambda s: s.worst and s.worst.state in PROBLEMS),
     Rule(
+        "Its last finished run has failed, and another one is active",
+        lambda s: runs.follows_failure(s.service),
+        State.FAILED,
+        lambda s: (
+            f"its last finished run failed, and run {services.job_iteration(s.service)} is active"
+        ),
+    ),
+    Rule(
         "It is between scheduled runs",
         lambda s: s.has_schedule and not (s.running or s.not_working),
         State.SCHEDULED,

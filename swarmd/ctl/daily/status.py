@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -62,6 +63,11 @@ class Answer:
 
     def __init__(self, response: ListProgramsResponse, *, is_partial: bool = False) -> None:
         self.programs = response.programs
+        for program in self.programs:
+            # A job that checks the status could never recover if it saw its own earlier failure.
+            if os.environ.get("SWARMD_TASK_ID") in program.recovering_task_ids:
+                program.state.state, program.state.reason = "running", ""
+                program.state.has_problem = False
         self.targets = response.targets
         self.local_states = response.local_states
         self.is_partial = is_partial

@@ -123,5 +123,11 @@ def test_heartbeat_resumes_after_a_killed_run(node: RealNode, monitor: Monitor):
         assert run.result().returncode == 1
     wait_check(node, 4)
 
-    with monitor.responding(200):
-        assert count_requests(node, monitor) == 1
+    # The failure is hidden only from the job itself.
+    with ThreadPoolExecutor() as pool, monitor.responding(None):
+        run = pool.submit(node.ctl_process, "service", "run", "heartbeat")
+        wait(lambda: monitor.requests == 2, "the request of the next run")
+        result = node.swarmd("status", "--check")
+    assert (result.returncode, run.result().returncode, monitor.requests) == (4, 0, 2)
+    assert "its last finished run failed, and run 2 is active" in result.stdout
+    wait_check(node, 0)

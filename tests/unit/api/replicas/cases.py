@@ -244,6 +244,13 @@ CASES = {
     "run has failed": Case(
         scheduled(9, EXIT), exits(0), "failed: run 1 failed after 9s", "converged", "job.failed"
     ),
+    "run follows a failure": Case(
+        scheduled(9, cause=f"{runs.BY_SCHEDULE}, after a failed run"),
+        [up(9)],
+        "failed: its last finished run failed, and run 1 is active",
+        "converged",
+        alert="",  # the failure has had its own
+    ),
     "run hangs": Case(
         scheduled(7200),
         [up(7200)],

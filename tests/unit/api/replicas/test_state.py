@@ -172,6 +172,7 @@ def test_state_expires_only_if_time_can_change_it():
         ("paused", 3),
         ("run misses one time", 3500),
         ("one run was replaced", 7191),
+        ("run follows a failure", 7191),
         ("keeps growing", 1),
         ("just exited", 300),
         ("old task stops", 300),

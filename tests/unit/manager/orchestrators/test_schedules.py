@@ -95,6 +95,25 @@ async def test_run_is_active_until_all_tasks_exit():
         assert "run 1 completed after 25s" == status_message(cluster, backup)
 
 
+@pytest.mark.parametrize("overlap", ["skip", "replace"])
+async def test_failure_is_a_problem_until_a_run_succeeds(overlap):
+    def summary():
+        facts = facts_of(cluster.store.view(), cluster.get(backup), cluster.clock.now())
+        return Summary(facts).state.value, Summary(facts).has_problem
+
+    async with Cluster() as cluster:
+        await begin(cluster, backup := job(overlap=overlap))
+        await cluster.advance(MINUTE)
+        await cluster.report(*cluster.running(backup), State.FAILED)
+        for _ in range(2):  # a run starts, and then the next one is due
+            await cluster.advance(MINUTE)
+            assert (1, ("failed", True)) == (len(cluster.running(backup)), summary())
+        await cluster.report(*cluster.running(backup), State.COMPLETE)
+        assert ("scheduled", False) == summary()
+        await cluster.advance(MINUTE)
+        assert ("running", False) == summary()
+
+
 async def test_failed_run_reports_exit_code():
     async with Cluster() as cluster:
         await begin(cluster, backup := job("14 22 * * *"))
