@@ -120,7 +120,7 @@ def test_failed_join_leaves_no_token_and_no_cluster(servers, node1):
     """)
     status, output = node1.run(f"{ADD_AS_ADMIN} --package /srv/dist/*.tar.gz")
     assert (status, "cannot join the cluster" in output) == (1, True), output
-    assert node3.run("grep -rl SWMTKN /var/lib/swarmd") == (1, "")
+    assert node3.run("grep -rl 'SWMTK[N]' /var/lib/swarmd") == (1, "")
     assert node3.run("systemctl is-enabled swarmd")[1] == "disabled"
     assert node3.run("systemctl is-active swarmd")[1] in ("inactive", "failed")
     node3.check("rm -r /run/systemd/system/swarmd.service.d; systemctl daemon-reload")
@@ -177,7 +177,7 @@ def test_no_token_or_copy_remains(servers):
     for server in servers:
         assert server.check("cat /run/tokens; find /var/tmp -name 'swarmd-package*'") == ""
         assert "SWMTKN" not in server.check("journalctl")
-        assert server.run("grep -rl SWMTKN /etc /var/lib/swarmd /var/tmp /tmp") == (1, "")
+        assert server.run("grep -rl 'SWMTK[N]' /etc /var/lib/swarmd /var/tmp /tmp") == (1, "")
 
 
 def test_firewall_has_rejected_no_login(servers):
