@@ -39,6 +39,7 @@ _EXIT_SECONDS: Final = 10.0
 _TRACEBACK_LINES: Final = 60
 _EXITED_STATES: Final = frozenset({"FATAL", "EXITED", "STOPPED", "UNKNOWN", "BACKOFF"})
 _STOP_IN_ORDER: Final = "workers.agent.executors.supervisor.holders"
+_SAVE_EXITS: Final = "workers.agent.executors.supervisor.unseen_exits"
 _TASK_NAME: Final = re.compile(r"\w+\.[0-9a-z]{25}")  # SLOT.ID
 
 
@@ -273,18 +274,20 @@ def _has_stopped(supervisord: sv.Supervisord, state_dir: StateDir) -> bool:
 
 def count_tasks(state_dir: StateDir) -> int:
     """Return the number of running host process tasks."""
-    running = ("RUNNING", "STARTING", "STOPPING")
+    return _count_in_states(state_dir, "RUNNING", "STARTING", "STOPPING")
+
+
+def _count_in_states(state_dir: StateDir, *states: str) -> int:
     infos = (info for supervisord in sv.supervisords(state_dir) for info in supervisord.tasks())
-    return sum(info["statename"] in running for info in infos if _TASK_NAME.fullmatch(info["name"]))
+    return sum(info["statename"] in states for info in infos if _TASK_NAME.fullmatch(info["name"]))
 
 
 def stop_tasks(state_dir: StateDir, deadline: float) -> None:
     """Stop the remaining host processes, each with its grace period."""
     if count_tasks(state_dir) or _has_lost_supervisord(state_dir):
         # If this fails, as in a damaged installation, the tasks still stop below, in no order.
-        command = python_command(_STOP_IN_ORDER, str(state_dir.root))
-        quiet = subprocess.DEVNULL  # It continues after a timeout, and must not hold a pipe open.
-        _call_with_deadline(deadline, lambda: subprocess.call(command, stdout=quiet, stderr=quiet))  # noqa: S603
+        _try_program(_STOP_IN_ORDER, state_dir, deadline)
+    _save_exits(state_dir, deadline)
     for supervisord in sv.supervisords(state_dir):
         if supervisord.task_ids is not None:
             continue
@@ -296,6 +299,18 @@ def stop_tasks(state_dir: StateDir, deadline: float) -> None:
             message = f"the supervisord at {supervisord.socket_path} cannot stop tasks: {fault}"
             raise UnavailableError(message) from fault
     _wait(lambda: count_tasks(state_dir) == 0, deadline, "tasks have not stopped")
+
+
+def _save_exits(state_dir: StateDir, deadline: float) -> None:
+    """Save the exits that only supervisord knows. If that fails, those tasks run again."""
+    if _count_in_states(state_dir, "EXITED"):
+        _try_program(_SAVE_EXITS, state_dir, deadline)
+
+
+def _try_program(module: str, state_dir: StateDir, deadline: float) -> None:
+    command = python_command(module, str(state_dir.root))
+    quiet = subprocess.DEVNULL  # It continues after a timeout, and must not hold a pipe open.
+    _call_with_deadline(deadline, lambda: subprocess.call(command, stdout=quiet, stderr=quiet))  # noqa: S603
 
 
 def _has_lost_supervisord(state_dir: StateDir) -> bool:
@@ -328,6 +343,7 @@ def _call_with_deadline(deadline: float, call: Callable[[], Any]) -> None:
 
 def stop_supervisords(state_dir: StateDir, deadline: float) -> None:
     """Stop the supervisords that swarmd or its unit started. Containers keep running."""
+    _save_exits(state_dir, deadline)
     unit = find_unit(state_dir)
     for supervisord in sv.supervisords(state_dir):
         conf, pid = supervisord.conf(), supervisord.call("supervisor.getPID")

@@ -3,11 +3,15 @@
 import shutil
 import sys
 
+import pytest
+
+from swarmd import api
 from swarmd.cli.last_options import conf_path, options_before
+from swarmd.cli.lifecycle import count_tasks
 from swarmd.errors import ExitStatus
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
-from tests.support.nodes.cluster import RealNode
+from tests.support.nodes.cluster import RealNode, wait
 
 
 def test_restart_keeps_options_and_switches_to_invoking_version() -> None:
@@ -38,6 +42,39 @@ def test_restart_keeps_options_and_switches_to_invoking_version() -> None:
 
         assert ExitStatus.CLEAN == node.swarmd("stop").returncode
         assert "2 tasks stopped" in node.swarmd("stop", "--tasks").stdout
+
+
+@pytest.mark.parametrize("options", [["--tasks"], []])
+def test_results_of_unwatched_jobs_outlast_supervisord(tmp_path, options) -> None:
+    def active():
+        return [task for task in node.tasks() if task.status.state == api.TaskState.RUNNING]
+
+    go = tmp_path / "go"
+    with RealNode() as node:
+        node.start()
+        for code in (0, 6):
+            script = f"until [ -e {go} ]; do sleep 0.05; done; exit {code}"
+            job = (f"--name=exit{code}", "--mode=replicated-job", "--restart-condition=none")
+            created = node.ctl("service", "create", "-d", *job, "host", "sh", "-c", script)
+            assert 0 == created.returncode, created.stderr
+        wait(lambda: len(active()) == 2, "both jobs")
+        started = {task.id for task in active()}
+        assert "2 tasks are still running" in node.swarmd("stop").stdout
+        go.touch()
+        wait(lambda: not count_tasks(StateDir(node.state_dir)), "the end of both jobs")
+        supervisord = node.supervisord_pid()
+        assert ExitStatus.CLEAN == node.swarmd("stop", *options).returncode
+        assert not is_alive(supervisord)
+
+        node.start()
+        wait(lambda: not started & {task.id for task in active()}, "both results")
+        tasks = node.tasks()
+        assert started == {task.id for task in tasks}
+        assert {
+            (api.TaskState.COMPLETE, 0, ""),
+            (api.TaskState.FAILED, 6, "task: non-zero exit (6)"),
+        } == {(t.status.state, t.status.container.exit_code, t.status.err) for t in tasks}
+        assert "recording an outage" not in node.log
 
 
 def test_node_exits_if_state_directory_is_removed() -> None:
