@@ -181,7 +181,7 @@ class UpdateCondition(_Condition):
     RUN_REPLACES_AGAIN = "message", "{}, replacing the previous run again"
     """The previous run had itself replaced one."""
     RUN_FOLLOWS_FAILURE = "message", "{}, after a failed run"
-    """This run is active or cancelled, and the last one that has finished failed."""
+    """This run is active or cancelled, and the last finished one or a cancelled attempt failed."""
     RUN_CANCELLED = "message", "run {} failed after {}: the job was stopped"
 
 

@@ -209,10 +209,13 @@ def reset_schedule(service: api.Service, now: float) -> None:
             timestamp.CopyFrom(times.timestamp(now))
 
 
-def apply_spec_change(service: api.Service, old: api.Service, now: float) -> None:
+def apply_spec_change(
+    service: api.Service, old: api.Service, now: float, *, is_failing: bool = False
+) -> None:
     """Update the run state after a spec change.
 
     A forced update starts a run, as for any job. Other updates wait for the schedule.
+    `is_failing` means that an attempt of the active run has failed.
     """
     service.update_status.CopyFrom(old.update_status)
     if service.spec.task.force_update != old.spec.task.force_update:
@@ -226,7 +229,7 @@ def apply_spec_change(service: api.Service, old: api.Service, now: float) -> Non
             reset_schedule(service, now)
         if is_running(old) and stopping.is_stopped(service.spec):
             after_failure = UpdateCondition.RUN_FOLLOWS_FAILURE.text(STOPPED)
-            end(service, now, after_failure if follows_failure(old) else STOPPED)
+            end(service, now, after_failure if is_failing or follows_failure(old) else STOPPED)
 
 
 def _add_schedule(service: api.Service, old: api.Service, now: float) -> None:

@@ -12,6 +12,7 @@ from swarmd.api.lifecycle import moves, stopping, switching
 from swarmd.api.networking import domains
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StartCanaryRequest
 from swarmd.api.releases import _builds, canaries, revisions, rollbacks
+from swarmd.api.replicas import failures
 from swarmd.api.runtime import confinement, replica_data
 from swarmd.api.settings import options
 from swarmd.common import ids
@@ -267,7 +268,8 @@ def _finish_update(
     tx: WriteTx, service: api.Service, old: api.Service, note: RevisionNote
 ) -> api.Service:
     if runs.has_schedule(service):
-        runs.apply_spec_change(service, old, times.seconds(note.time))
+        is_failing = any(map(failures.has_failed, _list_attempts(tx, old)))
+        runs.apply_spec_change(service, old, times.seconds(note.time), is_failing=is_failing)
         _delete_waiting_tasks(tx, service, old)
     elif service.HasField("job_status"):
         service.job_status.job_iteration.index += 1
@@ -288,15 +290,19 @@ def _delete_waiting_tasks(tx: WriteTx, service: api.Service, old: api.Service) -
     """
     if not runs.is_running(service) or unfinished_updates.has_same_tasks(old.spec, service.spec):
         return
-    iteration = services.job_iteration(service)
     slots = defaultdict(list)
-    for task in tx.tasks.find(by.service(service.id)):
-        if task.job_iteration.index == iteration and not runs.is_failure_hook(task):
-            slots[moves.slot_of(task)].append(task)
+    for task in _list_attempts(tx, service):
+        slots[moves.slot_of(task)].append(task)
     for slot in slots.values():
         if all(map(_has_not_been_started, slot)):  # otherwise its restart policy applies
             for task in slot:
                 tx.tasks.delete(task.id)
+
+
+def _list_attempts(tx: ReadTx, service: api.Service) -> list[api.Task]:
+    """Return the tasks of a scheduled job's latest run."""
+    own, run = tx.tasks.find(by.service(service.id)), services.job_iteration(service)
+    return [t for t in own if t.job_iteration.index == run and not runs.is_failure_hook(t)]
 
 
 def _has_not_been_started(task: api.Task) -> bool:

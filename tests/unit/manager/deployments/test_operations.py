@@ -2,6 +2,7 @@
 
 import pytest
 
+from swarmd import api
 from swarmd.api import labels, tasks
 from swarmd.api.jobs import runs
 from swarmd.api.protos.deployments_pb2 import (
@@ -231,6 +232,22 @@ async def test_queued_run_serves_a_waiting_restart(plane):
         await plane.wait(30)
         (task,) = plane.running(plane.service("report"))
     assert Deployment.SUCCEEDED == plane.get(restart).state
+
+
+async def test_cancelled_run_keeps_the_failure_of_its_attempts(plane):
+    job = migration(1)
+    job.annotations.name, job.annotations.labels[labels.CRON] = "report", "@every 100h"
+    job.task.restart.condition = api.RestartPolicy.ON_FAILURE
+    job.task.restart.max_attempts = 0
+    await plane.run(job)
+    target = {"service_ids": [plane.service("report").id]}
+    plane.broken = {("report", 1)}
+    await plane.begin_operation(RESTART, **target)
+    await plane.wait(10)
+    assert runs.is_running(plane.service("report"))
+    await operate(plane, STOP, **target)
+    await operate(plane, START, **target)
+    assert runs.has_failed(plane.service("report"))
 
 
 @pytest.mark.parametrize("has_failed", [False, True])
