@@ -146,7 +146,7 @@ def test_scheduled_job_shows_its_last_and_next_run(node, page, tmp_path):
 
     (tmp_path / "ok").touch()
     ctl(node, "service run --detach report")
-    wait_text(page, row("report"), ".state", "^running$")
+    wait_text(page, "document", "#problems", r"^report has failed: .* run \d is active")
     (tmp_path / "go").touch()
     wait_text(page, row("report"), ".note", r"\(run \d completed after ")
     wait_text(page, "document", "#problems", "^No problems detected")
