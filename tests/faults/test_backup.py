@@ -105,8 +105,11 @@ def test_restore_repeats_no_scheduled_run(node: RealNode, tmp_path: Path) -> Non
     arguments = f"--passphrase-file={tmp_path}/key", f"{tmp_path}/backup"
     due = datetime.now(UTC) + timedelta(seconds=8)
     schedule, runs = f"--schedule={due:%S %M %H %d %m} *", tmp_path / "runs"
-    node.ctl("start", "bill", schedule, "--", "sh", "-c", f"echo >>{runs}").check_returncode()
+    # On a slow host, the run starts before the backup. It must not end before it.
+    script = f"until [ -e {tmp_path}/go ]; do sleep 0.1; done; echo >>{runs}"
+    node.ctl("start", "bill", schedule, "--", "sh", "-c", script).check_returncode()
     node.ctl("backup", *arguments).check_returncode()
+    (tmp_path / "go").touch()
     wait(runs.exists, "the scheduled run")
     node.swarmd("stop", "--tasks").check_returncode()
 
