@@ -136,6 +136,10 @@ class Deadlines:
             self._by_key[key] = moment
             self._ordered.add((moment, key))
 
+    def bring_forward(self, key: str, moment: float) -> None:
+        """Set the key's deadline, unless it has an earlier one."""
+        self.set(key, min(moment, self._by_key.get(key, moment)))
+
     def take(self, until: float) -> list[str]:
         """Remove the deadlines up to a time, and return their keys."""
         keys = [key for _, key in takewhile(lambda entry: entry[0] <= until, self._ordered)]

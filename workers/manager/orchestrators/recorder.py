@@ -32,6 +32,7 @@ class Recorder(MonotonicLoop):
     def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         super().__init__(store, clock, rng)
         self._unproven: set[str] = set()
+        self._changed: set[str] = set()  # the services that await a check after a task's change
         self._changes: list[Change] = []
 
     def selects(self) -> Sequence[Select[Any]]:
@@ -46,7 +47,7 @@ class Recorder(MonotonicLoop):
         task = event.object
         if task.desired_state == api.TaskState.REMOVE:
             return failures.last(task) is not None
-        return task.service_id in self._unproven and task.service_id not in self.deadlines
+        return task.service_id in self._unproven and task.service_id not in self._changed
 
     async def resync(self) -> None:
         tx = self.store.view()
@@ -68,7 +69,8 @@ class Recorder(MonotonicLoop):
                     records.write, service_id=changed.service_id, failure=failures.last(changed)
                 )
             )
-        elif changed.service_id not in self.deadlines:
+        elif changed.service_id not in self._changed:
+            self._changed.add(changed.service_id)
             self._check_later(changed.service_id, _PAUSE_SECONDS)
 
     async def reconcile(self) -> None:
@@ -81,6 +83,8 @@ class Recorder(MonotonicLoop):
 
     def _check(self, tx: ReadTx, service_id: str) -> None:
         self._unproven.discard(service_id)
+        self._changed.discard(service_id)
+        self.deadlines.set(service_id, None)
         write = partial(records.write, service_id=service_id)
         if (service := tx.services.get(service_id)) is None:
             self._changes += [write] if tx.records.get(service_id) else []
@@ -107,7 +111,7 @@ class Recorder(MonotonicLoop):
 
     def _check_later(self, service_id: str, seconds: float) -> None:
         pause = len(self.store.view().tasks.find(by.service(service_id))) * _SECONDS_PER_TASK
-        self.deadlines.set(service_id, self.clock.monotonic() + max(seconds, pause))
+        self.deadlines.bring_forward(service_id, self.clock.monotonic() + max(seconds, pause))
 
 
 def _reports_build(event: Any) -> bool:

@@ -104,6 +104,17 @@ async def test_release_that_recovers_becomes_the_target_again(plane):
     assert ([2], "failed") == (plane.versions(), (await plane.outcomes())[2])
 
 
+async def test_first_release_is_recorded_soon_after_a_slow_start(plane):
+    plane.behaviour = lambda task: State.STARTING
+    await plane.begin(member("web", 1))
+    await plane.wait(20)
+    (task,) = plane.store.view().tasks.find()
+    plane.behaviour = lambda task: State.RUNNING
+    await plane.report(task, State.RUNNING)
+    await plane.wait(10)
+    assert [1] == [record.working_revision for record in plane.store.view().records.find()]
+
+
 async def test_last_working_release_outlasts_any_number_of_failures(plane):
     await plane.run(member("web", 1))
     for version in range(2, 15):
