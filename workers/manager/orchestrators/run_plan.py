@@ -66,17 +66,21 @@ def fail_if_next_is_due(
 
 def wake_at(service: api.Service, schedule: Schedule, now: float, led_since: float) -> float | None:
     """Return the time of the next run or timeout, if any."""
-    deadlines = [runs.next_at(service, schedule, now)]
-    if runs.is_running(service) and schedule.timeout_seconds is not None:
-        deadlines.append(max(runs.started_at(service), led_since) + schedule.timeout_seconds)
+    deadlines = runs.next_at(service, schedule, now), _timeout_at(service, schedule, led_since)
     return min(
         (deadline for deadline in deadlines if deadline is not None and deadline > now),
         default=None,
     )
 
 
+def _timeout_at(service: api.Service, schedule: Schedule, led_since: float) -> float | None:
+    if schedule.timeout_seconds is None or not runs.is_running(service):
+        return None
+    return max(runs.started_at(service), led_since) + schedule.timeout_seconds
+
+
 def _timeout_error(service: api.Service, schedule: Schedule, now: float, led_since: float) -> str:
-    timeout = schedule.timeout_seconds
-    if timeout is None or now < max(runs.started_at(service), led_since) + timeout:
+    deadline = _timeout_at(service, schedule, led_since)
+    if deadline is None or now < deadline:
         return ""
-    return f"timed out after {times.format_duration(timeout)}"
+    return f"timed out after {times.format_duration(schedule.timeout_seconds or 0)}"
