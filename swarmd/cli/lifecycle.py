@@ -39,7 +39,7 @@ _EXIT_SECONDS: Final = 10.0
 _TRACEBACK_LINES: Final = 60
 _EXITED_STATES: Final = frozenset({"FATAL", "EXITED", "STOPPED", "UNKNOWN", "BACKOFF"})
 _STOP_IN_ORDER: Final = "workers.agent.executors.supervisor.holders"
-_SAVE_EXITS: Final = "workers.agent.executors.supervisor.unseen_exits"
+_SAVE_EXITS: Final = "workers.agent.wiring.unseen_exits"
 _TASK_NAME: Final = re.compile(r"\w+\.[0-9a-z]{25}")  # SLOT.ID
 
 

@@ -12,6 +12,7 @@ import grpc
 import pytest
 
 from swarmd import api
+from swarmd.cli.lifecycle import count_tasks
 from swarmd.errors import CannotBootError, ExitStatus
 from swarmd.state.state_dir import StateDir
 from swarmd.store import SqliteBackend
@@ -144,6 +145,39 @@ def test_unsaved_changes_survive_killed_subprocesses(
     wait(lambda: set(pids.values()) == node.task_processes().keys(), "the same process")
     ballast.unlink()
     wait(lambda: pids == node.running(), "the same task")
+
+
+@pytest.mark.parametrize("full_during", ["start", "end"])
+def test_result_of_an_unwatched_job_outlasts_supervisord(
+    node: RealNode, mount: Callable[[str], Path], tmp_path: Path, full_during: str
+) -> None:
+    def running() -> set[str]:
+        return {task.id for task in node.tasks() if task.status.state == api.TaskState.RUNNING}
+
+    disk, go = mount(_SIZE), tmp_path / "go"
+    node.state_dir = disk / "state"
+    node.start()
+    script = f"until [ -e {go} ]; do sleep 0.05; done; rm {go}"  # so a repeat never ends
+    job = ("--name=job", "--mode=replicated-job", "host", "sh", "-c", script)
+    assert 0 == node.ctl("service", "create", "-d", *job).returncode
+    wait(running, "the job")
+    if full_during == "start":  # Only the tmpfs has the record of the second attempt.
+        ballast, (first,) = fill(disk), node.tasks()
+        os.kill(first.status.container.pid, signal.SIGKILL)
+        wait(lambda: running() - {first.id}, "the second attempt")
+    started = running()
+    assert "1 task is still running" in node.swarmd("stop").stdout
+    go.touch()
+    wait(lambda: not count_tasks(StateDir(node.state_dir)), "the end of the job")
+    if full_during == "start":
+        ballast.unlink()
+    else:
+        fill(disk)
+    assert ExitStatus.CLEAN == node.swarmd("stop", "--tasks").returncode
+
+    node.start()
+    wait(lambda: not started & running(), "the result")
+    assert started == {t.id for t in node.tasks() if t.status.state == api.TaskState.COMPLETE}
 
 
 async def test_store_creation_is_atomic_on_nearly_full_disk(

@@ -3,7 +3,7 @@
 Only supervisord knows them, so the next agent would take the tasks for lost and run them again.
 This is a program, because the CLI must not import the `workers` package:
 
-    python -m workers.agent.executors.supervisor.unseen_exits STATE_DIR
+    python -m workers.agent.wiring.unseen_exits STATE_DIR
 """
 
 import asyncio
@@ -14,13 +14,15 @@ from pathlib import Path
 from swarmd import api
 from swarmd.api import conditions, times
 from swarmd.api.settings import options
+from swarmd.common.clock import SystemClock
 from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir
-from swarmd.state.task_file import Row, TaskFile
+from workers.agent.common.problems import Problems
 from workers.agent.executors.errors import ExecutorError
 from workers.agent.executors.supervisor.controller import exit_error
 from workers.agent.executors.supervisor.messages import ProgramStatus
 from workers.agent.executors.supervisor.rpc import SupervisorClient
+from workers.agent.tasks.task_db import TaskDb
 
 
 async def _list_exits(state_dir: StateDir) -> list[ProgramStatus]:
@@ -35,28 +37,25 @@ async def _list_exits(state_dir: StateDir) -> list[ProgramStatus]:
     return [item for item in programs if item.ended and item.state == "EXITED" and not item.failure]
 
 
-def _with_exit(row: Row, program: ProgramStatus) -> Row:
-    task = row.parse().task
+def _final_status(task: api.Task, program: ProgramStatus) -> api.TaskStatus:
     status = task.status
-    if status.state != api.TaskState.RUNNING or conditions.stop_reason(status):
-        return row
     if error := exit_error(program, options.of_task(task).exit_codes):
         status.state, status.err = api.TaskState.FAILED, str(error)
     else:
         status.state, status.message, status.err = api.TaskState.COMPLETE, "finished", ""
     status.container.pid, status.container.exit_code = 0, program.exit_code
     status.timestamp.CopyFrom(times.timestamp(program.ended_at))
-    return row._replace(status=status.SerializeToString())
+    return status
 
 
-def main(state_dir: StateDir) -> None:
-    exits = asyncio.run(_list_exits(state_dir))
-    with contextlib.closing(TaskFile(state_dir)) as file:
-        rows = file.read()
-        ended = {item.id: _with_exit(rows[item.id], item) for item in exits if item.id in rows}
-        if changes := {key: row for key, row in ended.items() if row != rows[key]}:
-            file.write(changes)
+async def main(state_dir: StateDir) -> None:
+    exits = {program.id: program for program in await _list_exits(state_dir)}
+    async with TaskDb(state_dir, SystemClock(), Problems()) as db:
+        for task in (record.task for record in db.records if record.task.id in exits):
+            status = task.status
+            if status.state == api.TaskState.RUNNING and not conditions.stop_reason(status):
+                db.put_status(task.id, _final_status(task, exits[task.id]))
 
 
 if __name__ == "__main__":
-    main(StateDir(Path(sys.argv[1])))
+    asyncio.run(main(StateDir(Path(sys.argv[1]))))
