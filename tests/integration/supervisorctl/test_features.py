@@ -4,6 +4,7 @@ import os
 import signal
 import socket
 import sys
+from itertools import pairwise
 from pwd import getpwnam
 
 import pytest
@@ -33,11 +34,8 @@ CONNECT = """'import socket; socket.create_connection(("127.0.0.1", %(process_nu
 
 
 def free_pair():
-    """Return a port whose successor is free too."""
-    while True:
-        with socket.socket() as probe:
-            if probe.connect_ex(("127.0.0.1", (port := free_port()) + 1)):
-                return port
+    """Reserve two consecutive ports, and return the first."""
+    return next(low for low, high in pairwise(iter(free_port, None)) if high == low + 1)
 
 
 @pytest.mark.parametrize(
