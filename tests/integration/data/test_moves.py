@@ -321,7 +321,7 @@ def test_replica_does_not_start_empty_without_its_disk(one):
         ctl(one, "service", "start", "--detach", "absent")
         wait_starts(one, "absent", "one")
     finally:
-        shutil.rmtree(disk)
+        disk.rename(one.root / "disk")  # The agent still writes to it, so delete it with the node.
 
 
 def test_global_service_has_a_directory_on_each_node(one, two):
