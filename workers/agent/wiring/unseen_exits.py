@@ -17,6 +17,7 @@ from swarmd.api.settings import options
 from swarmd.common.clock import SystemClock
 from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir
+from swarmd.state.task_file import read_tasks
 from workers.agent.common.problems import Problems
 from workers.agent.executors.errors import ExecutorError
 from workers.agent.executors.supervisor.controller import exit_error
@@ -50,11 +51,17 @@ def _final_status(task: api.Task, program: ProgramStatus) -> api.TaskStatus:
 
 async def main(state_dir: StateDir) -> None:
     exits = {program.id: program for program in await _list_exits(state_dir)}
-    async with TaskDb(state_dir, SystemClock(), Problems()) as db:
-        for task in (record.task for record in db.records if record.task.id in exits):
-            status = task.status
-            if status.state == api.TaskState.RUNNING and not conditions.stop_reason(status):
-                db.put_status(task.id, _final_status(task, exits[task.id]))
+    statuses = {
+        task.id: _final_status(task, exits[task.id])
+        for task in read_tasks(state_dir)  # It refuses a damaged file, which TaskDb would replace.
+        if task.id in exits
+        and task.status.state == api.TaskState.RUNNING
+        and not conditions.stop_reason(task.status)
+    }
+    if statuses:
+        async with TaskDb(state_dir, SystemClock(), Problems()) as db:
+            for task_id, status in statuses.items():
+                db.put_status(task_id, status)
 
 
 if __name__ == "__main__":
