@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 __all__ = ["Node", "NodeConfig", "__version__"]
 
-__version__ = "0.8.0"
+__version__ = "0.9.0"
 
 sys.meta_path.insert(0, released.Finder())  # type: ignore[arg-type]
 

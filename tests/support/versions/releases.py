@@ -24,6 +24,7 @@ RELEASES: Final = {
     "0.5.0": "8a61b32c",
     "0.6.0": "8dec3d22",
     "0.7.0": "9874b50c",
+    "0.8.0": "7716d1ef",
 }
 FIRST_RELEASE, *_, LAST_RELEASE = RELEASES.values()
 _COMMANDS: Final = {
