@@ -85,6 +85,8 @@ class Project:
     unset: variables.Unset = field(default_factory=list)
     """The unset variables, with the key path of each use."""
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
+    env_files: tuple[Path, ...] = ()
+    """The absolute path of every declared `env_file`, including those of inactive profiles."""
 
     def placeholders(self, key_path: KeyPath = ()) -> dict[str, str]:
         """Map the values that were substituted at or below a key path to their `${NAME}`."""
@@ -148,9 +150,9 @@ def load_documents(
         _apply_profiles(merged.get("services", {}), context) if interpolate else []
     )
     hints = filter(None, [] if context.as_compose else [dotenv_hint(context, diagnostics.unset)])
-    return Project(
-        merged, sources, (*_format_warnings(diagnostics), *hints), unset, context.environment
-    )
+    notices = (*_format_warnings(diagnostics), *hints)
+    env_files = tuple(dict.fromkeys(diagnostics.env_files))
+    return Project(merged, sources, notices, unset, context.environment, env_files)
 
 
 def _load_document(
@@ -173,6 +175,11 @@ def _load_document(
             for name, key_path in unset[previous_count:]:
                 diagnostics.unset.setdefault(name, f"{source.name}:{source.line(key_path)}")
         canonical = FILE.read(value, (), diagnostics)
+        diagnostics.env_files += (
+            context.path(entry["path"])
+            for service in canonical.get("services", {}).values()
+            for entry in service.get("env_file", ())
+        )
         drop_emptied_options(canonical, source.replaced)
         for key_path in (path for document in later for path in document.replaced):
             discard(canonical, key_path)

@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from decimal import Decimal
+from pathlib import Path
 from typing import Any, Final, Protocol
 
 import click
@@ -40,6 +41,7 @@ class Diagnostics:
     ignored: dict[str, list[KeyPath]] = field(default_factory=dict)
     unset: dict[str, str] = field(default_factory=dict)
     notices: list[str] = field(default_factory=list)
+    env_files: list[Path] = field(default_factory=list)
 
     def forget(self, prefix: KeyPath) -> None:
         """Forget the ignored keys at and below a key path."""
