@@ -17,7 +17,7 @@ _LIFECYCLE_OPTIONS: Final = (
     *("auto_port", "auto_rebalance", "depends_on", "drain_timeout", "node_loss", "notify"),
     *("reload_signal", "restart_memory", "schedule", "stop_delay", "wait_for_children"),
     *("min_uptime", "reload_command", "run_at_boot", "stop_command", "health", "watchdog"),
-    "skip_on_rollback",
+    *("skip_on_rollback", "keep_volumes"),
 )
 """Prefixes of the options that apply only to a service's own command."""
 

@@ -153,6 +153,17 @@ class ServiceOptions:
         feature=_SINCE_0_3,
         traits=Trait.NONE,
     )
+    # It has no `feature`: as a default of `swarmd deploy`, it must not exclude older nodes.
+    keep_volumes: bool = _option(
+        "swarmd.keep-volumes",
+        option_types.BOOLEAN,
+        Scope.SERVICE,
+        "Pass a container's anonymous volumes on to the replica's next task on the same node",
+        default="false",
+        example="true",
+        if_invalid=True,
+        traits=Trait.NONE,
+    )
     data_from: str = _option(
         "swarmd.data-from",
         option_types.REPLICA,
@@ -581,6 +592,18 @@ class ServiceOptions:
         unset="",
         example="download-token",
         requires="artifact",
+        traits=Trait.NONE,
+    )
+    artifact_read_only: bool = _option(
+        "swarmd.artifact-read-only",
+        option_types.BOOLEAN,
+        Scope.PROCESS,
+        "Make the release read-only after its build, except for --artifact-writable",
+        default="false",
+        example="true",
+        requires="artifact",
+        rejects_task=True,
+        feature="service.artifact-read-only",
         traits=Trait.NONE,
     )
     artifact_writable: tuple[str, ...] = _option(

@@ -173,7 +173,7 @@ FIELDS: Final[Mapping[str, Mapping[str, Rule]]] = {
 OPTIONS: Final[Mapping[str, Rule]] = {
     **_allowed("pin auto_rebalance drain_timeout node_loss node_loss_delay node_loss_lease"),
     **_allowed("restart_max_delay restart_memory breaker reload_signal stop_delay"),
-    **_allowed("run_at_boot min_uptime skip_on_rollback"),
+    **_allowed("run_at_boot min_uptime skip_on_rollback keep_volumes artifact_read_only"),
     # A built-in check connects only to a socket of the task itself.
     **_allowed("health_http health_host health_tcp health_action watchdog"),
     **_allowed("log_retention log_retention_size listen prefer_local auto_port"),
