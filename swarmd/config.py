@@ -11,7 +11,7 @@ import socket
 from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, field, fields
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import Any, Final
 
 from swarmd.common.text import is_unicode
 from swarmd.errors import InvalidOptionError
@@ -165,7 +165,7 @@ class NodeConfig:
         return json.dumps(options, default=str)
 
     @classmethod
-    def from_json(cls, text: str) -> Self:
+    def from_json(cls, text: str) -> "NodeConfig":
         """Parse the output of any release's `to_json`, using defaults for missing options.
 
         Raise ValueError or TypeError for invalid input.
@@ -173,9 +173,24 @@ class NodeConfig:
         options: dict[str, Any] = json.loads(text)
         if not isinstance(options, dict):
             raise TypeError(options)
-        return cls(
+        kind = OnDemandConfig if options.get("listen_remote_api", "") is None else cls
+        return kind(
             **{item.name: options[item.name] for item in fields(cls) if item.name in options}
         )
+
+
+class OnDemandConfig(NodeConfig):
+    """The options of a command without a listen address for the remote port.
+
+    The manager listens on loopback until the port is needed, and then on `listen_remote_api`. In
+    JSON, that option is null, which older versions read as its default.
+    """
+
+    def public_options(self) -> dict[str, Any]:
+        return super().public_options() | {"listen_remote_api": None}
+
+    def to_json(self) -> str:
+        return json.dumps(json.loads(super().to_json()) | {"listen_remote_api": None})
 
 
 def _address(text: str) -> str:

@@ -29,6 +29,7 @@ from swarmd.config import (
     RANGES,
     TEXT_CHECKS,
     NodeConfig,
+    OnDemandConfig,
     check_combination,
     flag_name,
 )
@@ -77,14 +78,13 @@ def _defaults() -> locations.Locations:
     return locations.of_state_dir(ctx.params.get("state_dir") or "/" if ctx else "/")
 
 
-def _default_remote_api() -> str:
+def _default_remote_api() -> str | None:
+    """Return a personal node's address, or None for a port that opens on demand."""
     if _defaults() is locations.SYSTEM:
-        return DEFAULT_REMOTE_API
+        return None
     # A node that was in this directory before 0.6.0 has a socket option, and may have workers.
     source = click.get_current_context().get_parameter_source("listen_control_api")
-    return (
-        locations.PERSONAL_REMOTE_API if source is ParameterSource.DEFAULT else DEFAULT_REMOTE_API
-    )
+    return locations.PERSONAL_REMOTE_API if source is ParameterSource.DEFAULT else None
 
 
 _NODE_OPTIONS: Final = (
@@ -139,7 +139,8 @@ _NODE_OPTIONS: Final = (
         "--listen-remote-api",
         type=Checked("host:port"),
         default=_default_remote_api,
-        show_default=f"{DEFAULT_REMOTE_API}, or a free loopback port for a personal node",
+        show_default=f"127.0.0.1:4242 until a node is added, and then {DEFAULT_REMOTE_API}; a free"
+        " loopback port for a personal node",
         help="Listen address for connections from other nodes. 0.0.0.0 includes IPv6.",
     ),
     node_option(
@@ -326,7 +327,7 @@ def node_config(values: Mapping[str, Any]) -> NodeConfig:
     options["default_addr_pool"] = tuple(dict.fromkeys(values["default_addr_pool"]))
     try:
         check_combination(options, flag_name)
-        return NodeConfig(**options)
+        return (NodeConfig if values["listen_remote_api"] else OnDemandConfig)(**options)
     except InvalidOptionError as error:
         raise click.UsageError(f"{flag_name(error.name)}: {error.reason}") from error
     except ValueError as error:

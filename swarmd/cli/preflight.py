@@ -14,11 +14,18 @@ from swarmd.cli.last_options import FORCE_NEW_CLUSTER, STATE_DIR, flags, last_op
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.options import node_config, node_options, option_name, without_options
 from swarmd.cli.systemd import find_unit
-from swarmd.config import NodeConfig, flag_name
+from swarmd.config import DEFAULT_REMOTE_API, NodeConfig, flag_name
 from swarmd.ctl.boot import node_sections
 from swarmd.ctl.command_line.warning import warn
 from swarmd.errors import CannotBootError, InvalidArgumentError
-from swarmd.rpc.sockets import TCP, bind_remote, bind_remote_api, check_tls, split_host_port
+from swarmd.rpc.sockets import (
+    TCP,
+    bind_remote,
+    bind_remote_api,
+    check_tls,
+    remote_api_address,
+    split_host_port,
+)
 from swarmd.state import locations, supervisords
 from swarmd.state.state_dir import MAX_SOCKET_PATH_BYTES, StateDir
 from swarmd.system.etcd_program import find_etcd
@@ -81,13 +88,18 @@ def _file_options(ctx: click.Context) -> dict[str, Any]:
 
 def check_listeners(config: NodeConfig, report: NodeReport, *, manager: bool) -> None:
     """Check that the TCP addresses can be bound once the running node has stopped."""
-    in_use = _tcp_addresses(report.facts.get("options", {}), manager=True) if report.alive else []
+    running = report.facts.get("options", {}) if report.alive else {}
+    if running and not running.get("listen_remote_api"):
+        running = running | {"listen_remote_api": DEFAULT_REMOTE_API}
+    in_use = _tcp_addresses(running, manager=True)
     own_ports = {split_host_port(address)[1] for address in in_use}
-    for address in _tcp_addresses(config.public_options(), manager=manager):
+    remote = remote_api_address(config)
+    options = config.public_options() | {"listen_remote_api": remote}
+    for address in _tcp_addresses(options, manager=manager):
         host, _, port = address.rpartition(":")
         # Nodes before 0.3.0 do not report their options, so any port may be theirs.
         may_be_own = port in own_ports or (report.alive and not in_use)
-        bind = bind_remote_api if address == config.listen_remote_api else bind_remote
+        bind = bind_remote_api if address == remote else bind_remote
         try:
             bind(f"{host}:0" if may_be_own else address).close()
         except CannotBootError as error:

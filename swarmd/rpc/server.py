@@ -39,6 +39,7 @@ class Server:
         self._acceptor = acceptor
         self._listeners: list[tuple[socket.socket, ListenerKind, Path | None]] = []
         self._added: asyncio.Queue[tuple[socket.socket, ListenerKind]] = asyncio.Queue()
+        self._accepting: dict[socket.socket, asyncio.Task[None]] = {}
         self._binders: dict[Path, Callable[[], None]] = {}
         self._users_path: Path | None = None
 
@@ -78,6 +79,13 @@ class Server:
         """Serve a remote port that `bind_remote_api` opened."""
         self._add(listener, ListenerKind.REMOTE, None)
 
+    async def stop_accepting(self, listener: socket.socket) -> None:
+        """Close a listener of the running server. Its connections stay open."""
+        task = self._accepting.pop(listener)
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
+        listener.close()
+
     def set_certificates(self, certificates: NodeCertificates) -> None:
         """Use these certificates and their root CA for new connections."""
         self._acceptor.set_certificates(certificates)
@@ -88,7 +96,9 @@ class Server:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._acceptor.sweep())
                 while True:
-                    group.create_task(self._acceptor.run(*await self._added.get()))
+                    listener, kind = await self._added.get()
+                    task = group.create_task(self._acceptor.run(listener, kind))
+                    self._accepting[listener] = task
         finally:
             await self.close(grace_seconds)
 

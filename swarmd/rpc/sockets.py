@@ -13,8 +13,9 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
-from swarmd.config import ENGINE_API_TLS_FILES
+from swarmd.config import ENGINE_API_TLS_FILES, NodeConfig, OnDemandConfig
 from swarmd.errors import CannotBootError
+from swarmd.state.state_dir import StateDir
 
 TCP: Final = "tcp://"
 WILDCARD_HOSTS: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - only compared
@@ -55,6 +56,18 @@ def bind_remote(address: str, *, dual_stack: bool = False) -> socket.socket:
 def bind_remote_api(address: str) -> socket.socket:
     """Listen for other nodes. As in SwarmKit, any wildcard address means IPv4 and IPv6."""
     return bind_remote(address, dual_stack=split_host_port(address)[0] in WILDCARD_HOSTS)
+
+
+def remote_api_address(config: NodeConfig) -> str:
+    """Return the address on which a manager listens, unless it knows of other nodes."""
+    if (
+        not isinstance(config, OnDemandConfig)
+        or config.advertise_remote_api
+        or config.join_addr
+        or os.path.exists(StateDir(config.state_dir).remote_port_opened)  # noqa: PTH110 - never raises
+    ):
+        return config.listen_remote_api
+    return f"127.0.0.1:{split_host_port(config.listen_remote_api)[1]}"
 
 
 def is_unavailable(error: CannotBootError) -> bool:

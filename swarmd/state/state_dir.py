@@ -227,6 +227,11 @@ class StateDir:
         """If present, this node is the only one in its cluster, so its tasks cannot have moved."""
         return self.root / "worker" / "alone"
 
+    @property
+    def remote_port_opened(self) -> Path:
+        """If present, a manager without a listen address accepts connections from other hosts."""
+        return self.root / "worker" / "remote-port-opened-v1"
+
     def removed(self, node_id: str) -> Path:
         """Return the empty file that records the node's removal from its cluster."""
         return self.root / "worker" / f"removed-v1.{node_id}"

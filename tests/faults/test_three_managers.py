@@ -100,11 +100,9 @@ def cluster() -> Iterator[DocumentedCluster]:
 def form(one: Operator, two: Operator, three: Operator) -> None:
     """Start the first manager and join the other two concurrently."""
     one.run_documented("swarmd start --advertise-remote-api 10.0.0.1:4242")
-    output = one.run_documented("swarmctl cluster inspect default").stdout
-    token = re.search(r"Manager *: (SWMTKN-1-\S+)", output)
-    assert token is not None, output
+    token = one.run_documented("swarmctl cluster join-token -q manager").stdout
     for node in (one, two, three):
-        (node.root / "token").write_text(token[1])
+        (node.root / "token").write_text(token)
     command = (
         "swarmd start --advertise-remote-api 10.0.0.2:4242 "
         "--join-addr 10.0.0.1:4242 --join-token-file token"

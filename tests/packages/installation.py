@@ -55,12 +55,14 @@ def check_start_and_removal(cloud, server, remove):
     server.check("ls /var/lib/swarmd/certificates; grep -r precious /var/lib/swarmd-apps")
 
 
-def test_port_is_closed_without_a_restart_of_the_programs(cloud, server):
-    (close,) = GUIDE.blocks("Close port 4242")
+def test_port_is_opened_and_closed_without_a_restart_of_the_programs(cloud, server):
+    (close,) = GUIDE.blocks("Port 4242")
     connect = "timeout 20 bash -c ': </dev/tcp/10.0.0.1/4242'"
     server.check(f"cd /root; {INSTALL_PACKAGE}{START}")
     server.start_service()
     pid = server.task_pid()
+    assert "Connection refused" in cloud.client.run(connect)[1]
+    server.check("swarmctl cluster join-token worker")
     cloud.client.check(connect)
     server.check(close)
     assert "Connection refused" in cloud.client.run(connect)[1]

@@ -62,7 +62,7 @@ def test_oom_kill(guest, workload):
 def test_port_conflict_is_reported_in_the_journal(guest, workload):
     guest.check("systemctl stop swarmd; systemd-run --unit=blocker busybox httpd -f -p 4242")
     assert guest.run("timeout 60 systemctl start swarmd")[0] == 0
-    guest.wait("journalctl -b -u swarmd | grep 'cannot listen on 0.0.0.0:4242'")
+    guest.wait("journalctl -b -u swarmd | grep 'cannot listen on 127.0.0.1:4242'")
     guest.check("systemctl stop blocker; swarmd stop")
     guest.check("swarmd start --listen-remote-api 127.0.0.1:2377")
     workload.assert_intact()

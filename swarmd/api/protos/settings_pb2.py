@@ -26,7 +26,7 @@ from swarmd.api.protos import objects_pb2 as swarmd_dot_api_dot_protos_dot_objec
 from swarmd.api.protos import plugin_pb2 as swarmd_dot_api_dot_protos_dot_plugin__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n swarmd/api/protos/settings.proto\x12\tswarmd.v1\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\"L\n\x07Setting\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\r\n\x05value\x18\x03 \x01(\t\"\x14\n\x12GetSettingsRequest\"\x84\x01\n\x15UpdateSettingsRequest\x12<\n\x06values\x18\x01 \x03(\x0b\x32,.swarmd.v1.UpdateSettingsRequest.ValuesEntry\x1a-\n\x0bValuesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"z\n\x10SettingsResponse\x12\x37\n\x06values\x18\x01 \x03(\x0b\x32\'.swarmd.v1.SettingsResponse.ValuesEntry\x1a-\n\x0bValuesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x32\xd0\x01\n\x08Settings\x12^\n\x0bGetSettings\x12\x1d.swarmd.v1.GetSettingsRequest\x1a\x1b.swarmd.v1.SettingsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12\x64\n\x0eUpdateSettings\x12 .swarmd.v1.UpdateSettingsRequest\x1a\x1b.swarmd.v1.SettingsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n swarmd/api/protos/settings.proto\x12\tswarmd.v1\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\"L\n\x07Setting\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\r\n\x05value\x18\x03 \x01(\t\"\x14\n\x12GetSettingsRequest\"\x84\x01\n\x15UpdateSettingsRequest\x12<\n\x06values\x18\x01 \x03(\x0b\x32,.swarmd.v1.UpdateSettingsRequest.ValuesEntry\x1a-\n\x0bValuesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"z\n\x10SettingsResponse\x12\x37\n\x06values\x18\x01 \x03(\x0b\x32\'.swarmd.v1.SettingsResponse.ValuesEntry\x1a-\n\x0bValuesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x17\n\x15OpenRemotePortRequest\")\n\x16OpenRemotePortResponse\x12\x0f\n\x07\x61\x64\x64ress\x18\x01 \x01(\t2\xd0\x01\n\x08Settings\x12^\n\x0bGetSettings\x12\x1d.swarmd.v1.GetSettingsRequest\x1a\x1b.swarmd.v1.SettingsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12\x64\n\x0eUpdateSettings\x12 .swarmd.v1.UpdateSettingsRequest\x1a\x1b.swarmd.v1.SettingsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager2x\n\nRemotePort\x12j\n\x0eOpenRemotePort\x12 .swarmd.v1.OpenRemotePortRequest\x1a!.swarmd.v1.OpenRemotePortResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -41,6 +41,8 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SETTINGS'].methods_by_name['GetSettings']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
   _globals['_SETTINGS'].methods_by_name['UpdateSettings']._loaded_options = None
   _globals['_SETTINGS'].methods_by_name['UpdateSettings']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
+  _globals['_REMOTEPORT'].methods_by_name['OpenRemotePort']._loaded_options = None
+  _globals['_REMOTEPORT'].methods_by_name['OpenRemotePort']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
   _globals['_SETTING']._serialized_start=112
   _globals['_SETTING']._serialized_end=188
   _globals['_GETSETTINGSREQUEST']._serialized_start=190
@@ -53,6 +55,12 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SETTINGSRESPONSE']._serialized_end=469
   _globals['_SETTINGSRESPONSE_VALUESENTRY']._serialized_start=300
   _globals['_SETTINGSRESPONSE_VALUESENTRY']._serialized_end=345
-  _globals['_SETTINGS']._serialized_start=472
-  _globals['_SETTINGS']._serialized_end=680
+  _globals['_OPENREMOTEPORTREQUEST']._serialized_start=471
+  _globals['_OPENREMOTEPORTREQUEST']._serialized_end=494
+  _globals['_OPENREMOTEPORTRESPONSE']._serialized_start=496
+  _globals['_OPENREMOTEPORTRESPONSE']._serialized_end=537
+  _globals['_SETTINGS']._serialized_start=540
+  _globals['_SETTINGS']._serialized_end=748
+  _globals['_REMOTEPORT']._serialized_start=750
+  _globals['_REMOTEPORT']._serialized_end=870
 # @@protoc_insertion_point(module_scope)

@@ -140,3 +140,76 @@ class Settings:
             timeout,
             metadata,
             _registered_method=True)
+
+
+class RemotePortStub:
+    """Missing associated documentation comment in .proto file."""
+
+    def __init__(self, channel):
+        """Constructor.
+
+        Args:
+            channel: A grpc.Channel.
+        """
+        self.OpenRemotePort = channel.unary_unary(
+                '/swarmd.v1.RemotePort/OpenRemotePort',
+                request_serializer=swarmd_dot_api_dot_protos_dot_settings__pb2.OpenRemotePortRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_settings__pb2.OpenRemotePortResponse.FromString,
+                _registered_method=True)
+
+
+class RemotePortServicer:
+    """Missing associated documentation comment in .proto file."""
+
+    def OpenRemotePort(self, request, context):
+        """Makes a manager without a listen address accept other hosts from now on. Since 0.9.0.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+
+def add_RemotePortServicer_to_server(servicer, server):
+    rpc_method_handlers = {
+            'OpenRemotePort': grpc.unary_unary_rpc_method_handler(
+                    servicer.OpenRemotePort,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_settings__pb2.OpenRemotePortRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_settings__pb2.OpenRemotePortResponse.SerializeToString,
+            ),
+    }
+    generic_handler = grpc.method_handlers_generic_handler(
+            'swarmd.v1.RemotePort', rpc_method_handlers)
+    server.add_generic_rpc_handlers((generic_handler,))
+    server.add_registered_method_handlers('swarmd.v1.RemotePort', rpc_method_handlers)
+
+
+ # This class is part of an EXPERIMENTAL API.
+class RemotePort:
+    """Missing associated documentation comment in .proto file."""
+
+    @staticmethod
+    def OpenRemotePort(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/swarmd.v1.RemotePort/OpenRemotePort',
+            swarmd_dot_api_dot_protos_dot_settings__pb2.OpenRemotePortRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_settings__pb2.OpenRemotePortResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)

@@ -62,3 +62,28 @@ class SettingsServicer(metaclass=_abc_1.ABCMeta):
         """Changes the given settings, all or none."""
 
 def add_SettingsServicer_to_server(servicer: SettingsServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
+
+class RemotePortStub:
+    @_typing.overload
+    def __new__(cls, channel: _grpc.Channel) -> _Self: ...
+    @_typing.overload
+    def __new__(cls, channel: _aio.Channel) -> RemotePortAsyncStub: ...
+    OpenRemotePort: _grpc.UnaryUnaryMultiCallable[_settings_pb2.OpenRemotePortRequest, _settings_pb2.OpenRemotePortResponse]
+    """Makes a manager without a listen address accept other hosts from now on. Since 0.9.0."""
+
+@_typing.type_check_only
+class RemotePortAsyncStub(RemotePortStub):
+    def __init__(self, channel: _aio.Channel) -> None: ...
+    OpenRemotePort: _aio.UnaryUnaryMultiCallable[_settings_pb2.OpenRemotePortRequest, _settings_pb2.OpenRemotePortResponse]  # type: ignore[assignment]
+    """Makes a manager without a listen address accept other hosts from now on. Since 0.9.0."""
+
+class RemotePortServicer(metaclass=_abc_1.ABCMeta):
+    @_abc_1.abstractmethod
+    def OpenRemotePort(
+        self,
+        request: _settings_pb2.OpenRemotePortRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_settings_pb2.OpenRemotePortResponse, _abc.Awaitable[_settings_pb2.OpenRemotePortResponse]]:
+        """Makes a manager without a listen address accept other hosts from now on. Since 0.9.0."""
+
+def add_RemotePortServicer_to_server(servicer: RemotePortServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

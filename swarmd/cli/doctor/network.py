@@ -31,7 +31,7 @@ def check_ports(config: NodeConfig) -> Iterator[Finding]:
     """Check that each listen address is free or already belongs to this node."""
     report = NodeReport.read(StateDir(config.state_dir))
     addresses = {
-        "--listen-remote-api": config.listen_remote_api,
+        "--listen-remote-api": sockets.remote_api_address(config),
         "--listen-metrics": config.listen_metrics,
         "--listen-debug": config.listen_debug,
     }
@@ -79,7 +79,7 @@ def check_firewall(config: NodeConfig) -> Iterator[Finding]:
         yield skipped("reading the firewall rules requires root")
         return
     ports = []
-    host, api_port = sockets.split_host_port(config.listen_remote_api)
+    host, api_port = sockets.split_host_port(sockets.remote_api_address(config))
     is_manager = NodeReport.read(StateDir(config.state_dir)).facts.get("role") != "worker"
     # No node can join a manager that listens on loopback, but its programs can still have clients.
     is_alone = is_manager and sockets.is_loopback(host)

@@ -46,6 +46,7 @@ _STUBS_WITH_TIMEOUT: Final = (
     "programs",
     "proxy",
     "releases",
+    "remote_port",
 )
 STUBS: Final = {
     "access": ("access", "AccessStub"),
@@ -69,6 +70,7 @@ STUBS: Final = {
     "programs": ("programs", "ProgramsStub"),
     "proxy": ("proxy", "ProxyStub"),
     "releases": ("revisions", "ReleasesStub"),
+    "remote_port": ("settings", "RemotePortStub"),
     "watch": ("watch", "WatchStub"),
 }
 

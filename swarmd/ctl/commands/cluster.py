@@ -50,7 +50,7 @@ async def ls(control: Control, quiet: bool, output_format: str) -> None:
     show_list(output_format, {"ID": "ID", "Name": "NAME"}, rows, objects=clusters, quiet=quiet)
 
 
-@cluster.command(examples="swarmctl cluster inspect --format '{{.JoinTokens.Worker}}'")
+@cluster.command(examples="swarmctl cluster inspect --format '{{.ID}}'")
 @click.argument("name", metavar="[CLUSTER]", default="default")
 @inspect_format_option
 @with_control
@@ -241,7 +241,12 @@ async def resume(control: Control) -> None:
 @click.option("-q", "--quiet", is_flag=True, help="Only show the token")
 @with_control
 async def join_token(control: Control, role: str, rotate: bool, quiet: bool) -> None:
-    """Show the command that joins a host as a worker or manager"""
+    """Show the command that joins a host as a worker or manager
+
+    A single server without --listen-remote-api opens port 4242 to other hosts, and keeps it open.
+    """
+    from swarmd.ctl.servers.admission import open_port  # noqa: PLC0415 - deferred for startup time
+
     (current,) = await list_all(control, "cluster")
     if rotate:
         rotation = api.KeyRotation(**{f"{role}_join_token": True})
@@ -250,6 +255,7 @@ async def join_token(control: Control, role: str, rotate: bool, quiet: bool) -> 
     token = str(getattr(current.root_ca.join_tokens, role))
     if not token:  # the manager has hidden it
         raise PermissionDeniedError("permission denied: join tokens require the admin role")
+    await open_port(control)
     if quiet:
         click.echo(token)
         return

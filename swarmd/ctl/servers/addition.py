@@ -49,6 +49,7 @@ class Addition:
         if not server.identity:
             private = node_addresses.private_addresses(server.address, members)
             addresses = dict.fromkeys([*admission.join_addresses(members), *private])
+            await admission.open_port(self._control)
             address = await setup.first_reachable(self.shell, list(addresses))
         own_id = server.identity and server.identity.node_id
         managers = list(filter(nodes.is_manager, members))

@@ -1,11 +1,16 @@
-"""Decide whether a server can be added to a cluster, before anything changes."""
+"""Decide whether a server can be added to a cluster, and let it connect."""
 
 from collections.abc import Sequence
 
+import click
+
 from swarmd import api
 from swarmd.api import nodes
+from swarmd.api.protos.settings_pb2 import OpenRemotePortRequest
+from swarmd.ctl.client.connection import Control
 from swarmd.ctl.servers.setup import Server
 from swarmd.errors import FailedPreconditionError
+from swarmd.rpc.lists import if_supported
 from swarmd.rpc.sockets import is_loopback, split_host_port
 
 
@@ -29,6 +34,13 @@ def why_refused(server: Server, cluster_id: str, members: Sequence[api.Node]) ->
     if nodes.is_ready(node) and server.state != "ready" and node not in namesakes:
         return f"has the identity of {node.description.hostname}. If it is a copy: {leave}"
     return ""
+
+
+async def open_port(control: Control) -> None:
+    """Make a manager that has listened on loopback so far accept other hosts."""
+    response = await if_supported(control.remote_port.OpenRemotePort(OpenRemotePortRequest()))
+    if response and response.address:
+        click.echo(f"The manager now listens on {response.address} for other nodes", err=True)
 
 
 def join_addresses(members: Sequence[api.Node]) -> list[str]:

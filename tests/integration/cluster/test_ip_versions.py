@@ -1,12 +1,14 @@
-"""Clusters with the default listen address on hosts that have only one IP version."""
+"""Clusters with the default listen address, also on hosts that have only one IP version."""
 
 import contextlib
 import re
 import shutil
 import subprocess
+import sys
 
 import pytest
 
+from swarmd.state.state_dir import StateDir
 from tests.support.network.networks import NetNode, lan
 from tests.support.nodes.cluster import wait
 
@@ -18,11 +20,28 @@ IPV6_ONLY = """
 """
 
 
+class DefaultNode(NetNode):
+    """A node without a listen address."""
+
+    def argv(self, *args):
+        return [arg for arg in super().argv(*args) if not arg.startswith("--listen-remote-api")]
+
+    def restart(self, *options):
+        self.kill_all()
+        self.options = options
+        self.run()
+
+    @property
+    def listeners(self):
+        command = self.host.enter("ss", "-Hltn", "sport = 4242")
+        return subprocess.check_output(command, text=True).split()[3::5]
+
+
 @contextlib.contextmanager
 def cluster(size, setup, role):
     """Yield the printed join address, and the nodes after they have joined through it."""
     with lan() as net, contextlib.ExitStack() as stack:
-        nodes = [stack.enter_context(NetNode(net.host())) for _ in range(size)]
+        nodes = [stack.enter_context(DefaultNode(net.host())) for _ in range(size)]
         for number, node in enumerate(nodes, 1):
             subprocess.run(node.host.enter("sh", "-ec", setup, "-", str(number)), check=True)
         nodes[0].run()
@@ -31,6 +50,51 @@ def cluster(size, setup, role):
         for node in nodes[1:]:
             node.join(address, token)
         yield address, nodes
+
+
+def test_port_opens_with_a_join_token_and_stays_open():
+    with lan() as net, DefaultNode(net.host()) as node:
+        node.run()
+        assert "SWMTKN" in node.ctl("cluster", "inspect").stdout
+        node.restart()
+        assert node.listeners == ["127.0.0.1:4242"]
+
+        result = node.ctl("cluster", "join-token", "-q", "worker")
+        assert result.stdout == f"{node.worker_token}\n"
+        assert "now listens on 0.0.0.0:4242" in result.stderr
+        assert node.listeners == ["*:4242"]
+        node.restart()
+        assert node.listeners == ["*:4242"]
+
+        node.environment["SWARMD_LISTEN_REMOTE_API"] = "127.0.0.1:4242"
+        node.restart()
+        assert "only reachable from this host" in node.ctl("cluster", "join-token", "worker").stdout
+        assert node.listeners == ["127.0.0.1:4242"]
+
+
+def test_port_that_cannot_open_stays_on_loopback():
+    with lan() as net, DefaultNode(net.host()) as node:
+        node.run()
+        server = (sys.executable, "-m", "http.server", "-b", node.host.address, "4242")
+        with subprocess.Popen(node.host.enter(*server)) as other:
+            try:
+                wait(lambda: node.address in node.listeners, "the other server")
+                result = node.ctl("cluster", "join-token", "worker")
+            finally:
+                other.kill()
+        assert (result.returncode, result.stdout) == (1, "")
+        assert "cannot listen on 0.0.0.0:4242: it is in use" in result.stderr
+        assert node.listeners == ["127.0.0.1:4242"]
+        assert node.ctl("cluster", "join-token", "worker").returncode == 0
+
+
+def test_port_is_open_with_an_advertised_address_or_stored_peers():
+    with lan() as net, DefaultNode(net.host()) as manager, DefaultNode(net.host()) as worker:
+        manager.restart(f"--advertise-remote-api={manager.address}")
+        worker.join(manager.address, manager.worker_token)
+        StateDir(manager.state_dir).remote_port_opened.unlink()  # as after a restore or an upgrade
+        manager.restart()
+        assert manager.listeners == ["*:4242"]
 
 
 @pytest.mark.parametrize("setting", ["conf/all/disable_ipv6", "bindv6only"])

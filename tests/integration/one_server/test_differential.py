@@ -145,7 +145,7 @@ def test_programs_and_host_see_only_documented_differences(servers):
         assert ignored == 1 << signal.SIGPIPE - 1 | 1 << signal.SIGXFSZ - 1
 
     assert set(differences) == set().union(*PROBE_DIFFERENCES.values()), differences
-    assert host_changes == [set(), {"listener tcp *:4242"}]
+    assert host_changes == [set(), {"listener tcp 127.0.0.1:4242"}]
     assert [row for row in (*PROBE_DIFFERENCES, "Port 4242") if f"| {row} |" not in GUIDE] == []
 
 

@@ -268,7 +268,8 @@ async def _retry(call: Callable[[], Awaitable[_T]], address: str, clock: Clock) 
                 raise _join_error(error, address) from error
             if not remaining:
                 raise CannotBootError(
-                    f"cannot join through {address} after {_MAX_ATTEMPTS} attempts: {error}"
+                    f"cannot join through {address} after {_MAX_ATTEMPTS} attempts: {error}."
+                    " A single server accepts nodes only after `swarmctl cluster join-token worker`"
                 ) from error
             log.warning(
                 "manager is unreachable", extra=fields(reason=error, retry_seconds=_RETRY_SECONDS)

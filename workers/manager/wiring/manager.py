@@ -96,7 +96,7 @@ class Manager:
         )
         certificates = await asyncio.to_thread(NodeCertificates.load, state_dir)
         server = make_server(
-            (*servicers.all, self._mode.servicer, self._mode.health),
+            (*servicers.all, self._mode.servicer, self._mode.health, self._ports),
             Authorizer(self._identity, partial(current_role, self._store), self._is_leader),
             certificates=certificates,
             clock=self._clock,

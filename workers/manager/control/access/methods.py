@@ -180,6 +180,7 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
         "RestoreStack": _change(requests.named_stack(_OPERATOR)),
         "StartCanary": _change(requests.write_object),
     },
+    "RemotePort": {"OpenRemotePort": _ADMIN},
     "ResourceAllocator": {"AttachNetwork": _ADMIN, "DetachNetwork": _ADMIN},
     "Settings": {"GetSettings": _FILTERED, "UpdateSettings": _ADMIN_CHANGE},
     "States": {"ListStates": _FILTERED},

@@ -22,6 +22,7 @@ from swarmd.errors import SwarmError, UnavailableError
 from swarmd.rpc.authorize import Authorizer, get_caller
 from swarmd.rpc.etcd_handover import HANDOVER_SOCKET
 from swarmd.rpc.server import make_server
+from swarmd.rpc.sockets import remote_api_address
 from swarmd.security import data_key
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state.state_dir import StateDir
@@ -100,7 +101,10 @@ class StandbyServer:
             handover_socket=self._state_dir.etcd / HANDOVER_SOCKET,
         )
         server.listen_control(self._config.listen_control_api, self._config.control_group)
-        port = server.listen_remote(self._config.listen_remote_api)
+        is_alone = self._book.members.keys() == {certificates.identity.node_id}
+        port = server.listen_remote(
+            remote_api_address(self._config) if is_alone else self._config.listen_remote_api
+        )
         self.address = AdvertiseAddress(
             self._config,
             port,
