@@ -106,6 +106,8 @@ class Details(Message):
     oom_kills: int = 0
     exits: Sequence[ProgramEvent] = ()
     output: Sequence[OutputLine] = ()
+    open_ports: Sequence[str] = ()
+    closed_ports: Sequence[str] = ()
 
 
 class Program(Message):

@@ -194,7 +194,9 @@ async def run_agent(
                 exec_requests.OPERATION: ExecHandler(
                     tasks, config.hostname, enabled=config.exec != "disabled"
                 ),
-                task_stats.OPERATION: partial(send_stats, tasks, clock),
+                task_stats.OPERATION: partial(
+                    send_stats, tasks, runtime.list_unpublished_ports, clock
+                ),
             },
             clock,
             rng,

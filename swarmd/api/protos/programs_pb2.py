@@ -27,7 +27,7 @@ from swarmd.api.protos import plugin_pb2 as swarmd_dot_api_dot_protos_dot_plugin
 from swarmd.api.protos import states_pb2 as swarmd_dot_api_dot_protos_dot_states__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n swarmd/api/protos/programs.proto\x12\tswarmd.v1\x1a\x1fswarmd/api/protos/journal.proto\x1a\x1eswarmd/api/protos/plugin.proto\x1a\x1eswarmd/api/protos/states.proto\"^\n\x06Target\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08is_stack\x18\x02 \x01(\x08\x12\x13\n\x0bservice_ids\x18\x03 \x03(\t\x12\x0f\n\x07task_id\x18\x04 \x01(\t\x12\x0e\n\x06is_all\x18\x05 \x01(\x08\"\"\n\x11GetTargetsRequest\x12\r\n\x05names\x18\x01 \x03(\t\"i\n\x12GetTargetsResponse\x12\"\n\x07targets\x18\x01 \x03(\x0b\x32\x11.swarmd.v1.Target\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x10\n\x08hostname\x18\x03 \x01(\t\x12\x0c\n\x04user\x18\x04 \x01(\t\"(\n\x18GetStartedProgramRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x81\x01\n\x19GetStartedProgramResponse\x12\x12\n\nservice_id\x18\x01 \x01(\t\x12\x14\n\x0cspec_version\x18\x02 \x01(\x04\x12\x11\n\tspec_json\x18\x03 \x01(\t\x12\x13\n\x0bhas_problem\x18\x04 \x01(\x08\x12\x12\n\nstarted_by\x18\x05 \x01(\t\"\xe6\x04\n\x07Program\x12&\n\x05state\x18\x01 \x01(\x0b\x32\x17.swarmd.v1.ServiceState\x12\r\n\x05stack\x18\x02 \x01(\t\x12\x10\n\x08up_since\x18\x03 \x01(\x01\x12\x13\n\x0blast_run_at\x18\x04 \x01(\x01\x12\x13\n\x0bnext_run_at\x18\x05 \x01(\x01\x12\x0f\n\x07is_down\x18\x06 \x01(\x08\x12\x13\n\x0bhas_crashed\x18\x07 \x01(\x08\x12\x0c\n\x04said\x18\x08 \x01(\t\x12+\n\x07\x64\x65tails\x18\t \x01(\x0b\x32\x1a.swarmd.v1.Program.Details\x12\x13\n\x0bis_endpoint\x18\n \x01(\x08\x12\r\n\x05slots\x18\x0b \x03(\x04\x12\x18\n\x10supervisor_names\x18\x0c \x01(\t\x12\x1b\n\x13recovering_task_ids\x18\r \x03(\t\x1a\xab\x02\n\x07\x44\x65tails\x12\x0f\n\x07\x63ommand\x18\x01 \x03(\t\x12\r\n\x05image\x18\x02 \x01(\t\x12\x0c\n\x04user\x18\x03 \x01(\t\x12\x11\n\tdirectory\x18\x04 \x01(\t\x12\r\n\x05ports\x18\x05 \x03(\r\x12\r\n\x05hosts\x18\x06 \x03(\t\x12\x0f\n\x07release\x18\x07 \x01(\t\x12\x13\n\x0b\x64\x65ployed_at\x18\x08 \x01(\x01\x12\x0e\n\x06\x61uthor\x18\t \x01(\t\x12\x13\n\x0b\x63pu_percent\x18\n \x01(\x01\x12\x14\n\x0cmemory_bytes\x18\x0b \x01(\x04\x12\x11\n\toom_kills\x18\x0c \x01(\r\x12&\n\x05\x65xits\x18\r \x03(\x0b\x32\x17.swarmd.v1.ProgramEvent\x12%\n\x06output\x18\x0e \x03(\x0b\x32\x15.swarmd.v1.OutputLine\"&\n\nOutputLine\x12\n\n\x02\x61t\x18\x01 \x01(\x01\x12\x0c\n\x04text\x18\x02 \x01(\t\"K\n\x13ListProgramsRequest\x12\r\n\x05names\x18\x01 \x03(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x14\n\x0c\x66irst_output\x18\x03 \x01(\x08\"\xe8\x01\n\x14ListProgramsResponse\x12$\n\x08programs\x18\x01 \x03(\x0b\x32\x12.swarmd.v1.Program\x12\"\n\x07targets\x18\x02 \x03(\x0b\x32\x11.swarmd.v1.Target\x12\x12\n\ndown_hosts\x18\x03 \x03(\t\x12\x16\n\x0e\x64\x65graded_hosts\x18\x04 \x03(\t\x12\x14\n\x0csilent_hosts\x18\x05 \x03(\t\x12-\n\x0clocal_states\x18\x06 \x03(\x0b\x32\x17.swarmd.v1.ServiceState\x12\x15\n\rhost_problems\x18\x07 \x03(\t\"v\n\x0cProgramEvent\x12&\n\x05\x65ntry\x18\x01 \x01(\x0b\x32\x17.swarmd.v1.JournalEntry\x12\r\n\x05\x63ount\x18\x02 \x01(\r\x12\x10\n\x08\x66irst_at\x18\x03 \x01(\x01\x12\x0f\n\x07subject\x18\x04 \x01(\t\x12\x0c\n\x04said\x18\x05 \x01(\t\"W\n\x11ListEventsRequest\x12\x13\n\x0bservice_ids\x18\x01 \x03(\t\x12\x0f\n\x07task_id\x18\x02 \x01(\t\x12\r\n\x05since\x18\x03 \x01(\x01\x12\r\n\x05limit\x18\x04 \x01(\r\"N\n\x12ListEventsResponse\x12\'\n\x06\x65vents\x18\x01 \x03(\x0b\x32\x17.swarmd.v1.ProgramEvent\x12\x0f\n\x07omitted\x18\x02 \x01(\r2\xa5\x03\n\x08Programs\x12^\n\nGetTargets\x12\x1c.swarmd.v1.GetTargetsRequest\x1a\x1d.swarmd.v1.GetTargetsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12\x64\n\x0cListPrograms\x12\x1e.swarmd.v1.ListProgramsRequest\x1a\x1f.swarmd.v1.ListProgramsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12s\n\x11GetStartedProgram\x12#.swarmd.v1.GetStartedProgramRequest\x1a$.swarmd.v1.GetStartedProgramResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12^\n\nListEvents\x12\x1c.swarmd.v1.ListEventsRequest\x1a\x1d.swarmd.v1.ListEventsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n swarmd/api/protos/programs.proto\x12\tswarmd.v1\x1a\x1fswarmd/api/protos/journal.proto\x1a\x1eswarmd/api/protos/plugin.proto\x1a\x1eswarmd/api/protos/states.proto\"^\n\x06Target\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08is_stack\x18\x02 \x01(\x08\x12\x13\n\x0bservice_ids\x18\x03 \x03(\t\x12\x0f\n\x07task_id\x18\x04 \x01(\t\x12\x0e\n\x06is_all\x18\x05 \x01(\x08\"\"\n\x11GetTargetsRequest\x12\r\n\x05names\x18\x01 \x03(\t\"|\n\x12GetTargetsResponse\x12\"\n\x07targets\x18\x01 \x03(\x0b\x32\x11.swarmd.v1.Target\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x10\n\x08hostname\x18\x03 \x01(\t\x12\x0c\n\x04user\x18\x04 \x01(\t\x12\x11\n\ttime_zone\x18\x05 \x01(\t\"(\n\x18GetStartedProgramRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x81\x01\n\x19GetStartedProgramResponse\x12\x12\n\nservice_id\x18\x01 \x01(\t\x12\x14\n\x0cspec_version\x18\x02 \x01(\x04\x12\x11\n\tspec_json\x18\x03 \x01(\t\x12\x13\n\x0bhas_problem\x18\x04 \x01(\x08\x12\x12\n\nstarted_by\x18\x05 \x01(\t\"\x90\x05\n\x07Program\x12&\n\x05state\x18\x01 \x01(\x0b\x32\x17.swarmd.v1.ServiceState\x12\r\n\x05stack\x18\x02 \x01(\t\x12\x10\n\x08up_since\x18\x03 \x01(\x01\x12\x13\n\x0blast_run_at\x18\x04 \x01(\x01\x12\x13\n\x0bnext_run_at\x18\x05 \x01(\x01\x12\x0f\n\x07is_down\x18\x06 \x01(\x08\x12\x13\n\x0bhas_crashed\x18\x07 \x01(\x08\x12\x0c\n\x04said\x18\x08 \x01(\t\x12+\n\x07\x64\x65tails\x18\t \x01(\x0b\x32\x1a.swarmd.v1.Program.Details\x12\x13\n\x0bis_endpoint\x18\n \x01(\x08\x12\r\n\x05slots\x18\x0b \x03(\x04\x12\x18\n\x10supervisor_names\x18\x0c \x01(\t\x12\x1b\n\x13recovering_task_ids\x18\r \x03(\t\x1a\xd5\x02\n\x07\x44\x65tails\x12\x0f\n\x07\x63ommand\x18\x01 \x03(\t\x12\r\n\x05image\x18\x02 \x01(\t\x12\x0c\n\x04user\x18\x03 \x01(\t\x12\x11\n\tdirectory\x18\x04 \x01(\t\x12\r\n\x05ports\x18\x05 \x03(\r\x12\r\n\x05hosts\x18\x06 \x03(\t\x12\x0f\n\x07release\x18\x07 \x01(\t\x12\x13\n\x0b\x64\x65ployed_at\x18\x08 \x01(\x01\x12\x0e\n\x06\x61uthor\x18\t \x01(\t\x12\x13\n\x0b\x63pu_percent\x18\n \x01(\x01\x12\x14\n\x0cmemory_bytes\x18\x0b \x01(\x04\x12\x11\n\toom_kills\x18\x0c \x01(\r\x12&\n\x05\x65xits\x18\r \x03(\x0b\x32\x17.swarmd.v1.ProgramEvent\x12%\n\x06output\x18\x0e \x03(\x0b\x32\x15.swarmd.v1.OutputLine\x12\x12\n\nopen_ports\x18\x0f \x03(\t\x12\x14\n\x0c\x63losed_ports\x18\x10 \x03(\t\"&\n\nOutputLine\x12\n\n\x02\x61t\x18\x01 \x01(\x01\x12\x0c\n\x04text\x18\x02 \x01(\t\"K\n\x13ListProgramsRequest\x12\r\n\x05names\x18\x01 \x03(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x14\n\x0c\x66irst_output\x18\x03 \x01(\x08\"\xe8\x01\n\x14ListProgramsResponse\x12$\n\x08programs\x18\x01 \x03(\x0b\x32\x12.swarmd.v1.Program\x12\"\n\x07targets\x18\x02 \x03(\x0b\x32\x11.swarmd.v1.Target\x12\x12\n\ndown_hosts\x18\x03 \x03(\t\x12\x16\n\x0e\x64\x65graded_hosts\x18\x04 \x03(\t\x12\x14\n\x0csilent_hosts\x18\x05 \x03(\t\x12-\n\x0clocal_states\x18\x06 \x03(\x0b\x32\x17.swarmd.v1.ServiceState\x12\x15\n\rhost_problems\x18\x07 \x03(\t\"v\n\x0cProgramEvent\x12&\n\x05\x65ntry\x18\x01 \x01(\x0b\x32\x17.swarmd.v1.JournalEntry\x12\r\n\x05\x63ount\x18\x02 \x01(\r\x12\x10\n\x08\x66irst_at\x18\x03 \x01(\x01\x12\x0f\n\x07subject\x18\x04 \x01(\t\x12\x0c\n\x04said\x18\x05 \x01(\t\"W\n\x11ListEventsRequest\x12\x13\n\x0bservice_ids\x18\x01 \x03(\t\x12\x0f\n\x07task_id\x18\x02 \x01(\t\x12\r\n\x05since\x18\x03 \x01(\x01\x12\r\n\x05limit\x18\x04 \x01(\r\"N\n\x12ListEventsResponse\x12\'\n\x06\x65vents\x18\x01 \x03(\x0b\x32\x17.swarmd.v1.ProgramEvent\x12\x0f\n\x07omitted\x18\x02 \x01(\r2\xa5\x03\n\x08Programs\x12^\n\nGetTargets\x12\x1c.swarmd.v1.GetTargetsRequest\x1a\x1d.swarmd.v1.GetTargetsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12\x64\n\x0cListPrograms\x12\x1e.swarmd.v1.ListProgramsRequest\x1a\x1f.swarmd.v1.ListProgramsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12s\n\x11GetStartedProgram\x12#.swarmd.v1.GetStartedProgramRequest\x1a$.swarmd.v1.GetStartedProgramResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12^\n\nListEvents\x12\x1c.swarmd.v1.ListEventsRequest\x1a\x1d.swarmd.v1.ListEventsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -47,27 +47,27 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_GETTARGETSREQUEST']._serialized_start=240
   _globals['_GETTARGETSREQUEST']._serialized_end=274
   _globals['_GETTARGETSRESPONSE']._serialized_start=276
-  _globals['_GETTARGETSRESPONSE']._serialized_end=381
-  _globals['_GETSTARTEDPROGRAMREQUEST']._serialized_start=383
-  _globals['_GETSTARTEDPROGRAMREQUEST']._serialized_end=423
-  _globals['_GETSTARTEDPROGRAMRESPONSE']._serialized_start=426
-  _globals['_GETSTARTEDPROGRAMRESPONSE']._serialized_end=555
-  _globals['_PROGRAM']._serialized_start=558
-  _globals['_PROGRAM']._serialized_end=1172
-  _globals['_PROGRAM_DETAILS']._serialized_start=873
-  _globals['_PROGRAM_DETAILS']._serialized_end=1172
-  _globals['_OUTPUTLINE']._serialized_start=1174
-  _globals['_OUTPUTLINE']._serialized_end=1212
-  _globals['_LISTPROGRAMSREQUEST']._serialized_start=1214
-  _globals['_LISTPROGRAMSREQUEST']._serialized_end=1289
-  _globals['_LISTPROGRAMSRESPONSE']._serialized_start=1292
-  _globals['_LISTPROGRAMSRESPONSE']._serialized_end=1524
-  _globals['_PROGRAMEVENT']._serialized_start=1526
-  _globals['_PROGRAMEVENT']._serialized_end=1644
-  _globals['_LISTEVENTSREQUEST']._serialized_start=1646
-  _globals['_LISTEVENTSREQUEST']._serialized_end=1733
-  _globals['_LISTEVENTSRESPONSE']._serialized_start=1735
-  _globals['_LISTEVENTSRESPONSE']._serialized_end=1813
-  _globals['_PROGRAMS']._serialized_start=1816
-  _globals['_PROGRAMS']._serialized_end=2237
+  _globals['_GETTARGETSRESPONSE']._serialized_end=400
+  _globals['_GETSTARTEDPROGRAMREQUEST']._serialized_start=402
+  _globals['_GETSTARTEDPROGRAMREQUEST']._serialized_end=442
+  _globals['_GETSTARTEDPROGRAMRESPONSE']._serialized_start=445
+  _globals['_GETSTARTEDPROGRAMRESPONSE']._serialized_end=574
+  _globals['_PROGRAM']._serialized_start=577
+  _globals['_PROGRAM']._serialized_end=1233
+  _globals['_PROGRAM_DETAILS']._serialized_start=892
+  _globals['_PROGRAM_DETAILS']._serialized_end=1233
+  _globals['_OUTPUTLINE']._serialized_start=1235
+  _globals['_OUTPUTLINE']._serialized_end=1273
+  _globals['_LISTPROGRAMSREQUEST']._serialized_start=1275
+  _globals['_LISTPROGRAMSREQUEST']._serialized_end=1350
+  _globals['_LISTPROGRAMSRESPONSE']._serialized_start=1353
+  _globals['_LISTPROGRAMSRESPONSE']._serialized_end=1585
+  _globals['_PROGRAMEVENT']._serialized_start=1587
+  _globals['_PROGRAMEVENT']._serialized_end=1705
+  _globals['_LISTEVENTSREQUEST']._serialized_start=1707
+  _globals['_LISTEVENTSREQUEST']._serialized_end=1794
+  _globals['_LISTEVENTSRESPONSE']._serialized_start=1796
+  _globals['_LISTEVENTSRESPONSE']._serialized_end=1874
+  _globals['_PROGRAMS']._serialized_start=1877
+  _globals['_PROGRAMS']._serialized_end=2298
 # @@protoc_insertion_point(module_scope)

@@ -85,11 +85,14 @@ class GetTargetsResponse(_message.Message):
     NODE_ID_FIELD_NUMBER: _builtins.int
     HOSTNAME_FIELD_NUMBER: _builtins.int
     USER_FIELD_NUMBER: _builtins.int
+    TIME_ZONE_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node to which the client is connected."""
     hostname: _builtins.str
     user: _builtins.str
-    """The user who runs the manager, and so the default user of host processes."""
+    """The user who runs the manager, and so the user of host processes that name none."""
+    time_zone: _builtins.str
+    """The name of its host's time zone, if that is known. Since 0.9.0."""
     @_builtins.property
     def targets(self) -> _containers.RepeatedCompositeFieldContainer[Global___Target]: ...
     def __init__(
@@ -99,10 +102,11 @@ class GetTargetsResponse(_message.Message):
         node_id: _builtins.str = ...,
         hostname: _builtins.str = ...,
         user: _builtins.str = ...,
+        time_zone: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["hostname", b"hostname", "node_id", b"node_id", "targets", b"targets", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["hostname", b"hostname", "node_id", b"node_id", "targets", b"targets", "time_zone", b"time_zone", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -190,6 +194,8 @@ class Program(_message.Message):
         OOM_KILLS_FIELD_NUMBER: _builtins.int
         EXITS_FIELD_NUMBER: _builtins.int
         OUTPUT_FIELD_NUMBER: _builtins.int
+        OPEN_PORTS_FIELD_NUMBER: _builtins.int
+        CLOSED_PORTS_FIELD_NUMBER: _builtins.int
         image: _builtins.str
         """Empty for a host process."""
         user: _builtins.str
@@ -213,6 +219,12 @@ class Program(_message.Message):
 
         @_builtins.property
         def output(self) -> _containers.RepeatedCompositeFieldContainer[Global___OutputLine]: ...
+        @_builtins.property
+        def open_ports(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+            """As in TaskStats."""
+
+        @_builtins.property
+        def closed_ports(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
         def __init__(
             self,
             *,
@@ -230,10 +242,12 @@ class Program(_message.Message):
             oom_kills: _builtins.int = ...,
             exits: _abc.Iterable[Global___ProgramEvent] | None = ...,
             output: _abc.Iterable[Global___OutputLine] | None = ...,
+            open_ports: _abc.Iterable[_builtins.str] | None = ...,
+            closed_ports: _abc.Iterable[_builtins.str] | None = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "command", b"command", "cpu_percent", b"cpu_percent", "deployed_at", b"deployed_at", "directory", b"directory", "exits", b"exits", "hosts", b"hosts", "image", b"image", "memory_bytes", b"memory_bytes", "oom_kills", b"oom_kills", "output", b"output", "ports", b"ports", "release", b"release", "user", b"user"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "closed_ports", b"closed_ports", "command", b"command", "cpu_percent", b"cpu_percent", "deployed_at", b"deployed_at", "directory", b"directory", "exits", b"exits", "hosts", b"hosts", "image", b"image", "memory_bytes", b"memory_bytes", "oom_kills", b"oom_kills", "open_ports", b"open_ports", "output", b"output", "ports", b"ports", "release", b"release", "user", b"user"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

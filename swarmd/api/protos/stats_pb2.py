@@ -26,7 +26,7 @@ from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__
 from swarmd.api.protos import objects_pb2 as swarmd_dot_api_dot_protos_dot_objects__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dswarmd/api/protos/stats.proto\x12\tswarmd.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1fswarmd/api/protos/objects.proto\"Q\n\x0cStatsRequest\x12\x10\n\x08task_ids\x18\x01 \x03(\t\x12\x13\n\x0bservice_ids\x18\x02 \x03(\t\x12\x1a\n\x12\x63pu_window_seconds\x18\x03 \x01(\x01\"4\n\rStatsResponse\x12#\n\x05tasks\x18\x01 \x03(\x0b\x32\x14.swarmd.v1.TaskStats\"\x8c\x02\n\tTaskStats\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x13\n\x0b\x63pu_seconds\x18\x02 \x01(\x01\x12\x13\n\x0b\x63pu_percent\x18\x03 \x01(\x01\x12\x14\n\x0cmemory_bytes\x18\x04 \x01(\x04\x12\x1a\n\x12memory_limit_bytes\x18\x05 \x01(\x04\x12\x11\n\tprocesses\x18\x06 \x01(\r\x12.\n\nstarted_at\x18\x07 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x16\n\x0euptime_seconds\x18\x08 \x01(\x01\x12\x10\n\x08restarts\x18\t \x01(\r\x12\x12\n\nservice_id\x18\n \x01(\t\x12\x11\n\toom_kills\x18\x0b \x01(\r\"h\n\nJobSuccess\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12&\n\x02\x61t\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestampb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dswarmd/api/protos/stats.proto\x12\tswarmd.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1fswarmd/api/protos/objects.proto\"f\n\x0cStatsRequest\x12\x10\n\x08task_ids\x18\x01 \x03(\t\x12\x13\n\x0bservice_ids\x18\x02 \x03(\t\x12\x1a\n\x12\x63pu_window_seconds\x18\x03 \x01(\x01\x12\x13\n\x0blists_ports\x18\x04 \x01(\x08\"4\n\rStatsResponse\x12#\n\x05tasks\x18\x01 \x03(\x0b\x32\x14.swarmd.v1.TaskStats\"\xb6\x02\n\tTaskStats\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x13\n\x0b\x63pu_seconds\x18\x02 \x01(\x01\x12\x13\n\x0b\x63pu_percent\x18\x03 \x01(\x01\x12\x14\n\x0cmemory_bytes\x18\x04 \x01(\x04\x12\x1a\n\x12memory_limit_bytes\x18\x05 \x01(\x04\x12\x11\n\tprocesses\x18\x06 \x01(\r\x12.\n\nstarted_at\x18\x07 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x16\n\x0euptime_seconds\x18\x08 \x01(\x01\x12\x10\n\x08restarts\x18\t \x01(\r\x12\x12\n\nservice_id\x18\n \x01(\t\x12\x11\n\toom_kills\x18\x0b \x01(\r\x12\x12\n\nopen_ports\x18\x0c \x03(\t\x12\x14\n\x0c\x63losed_ports\x18\r \x03(\t\"h\n\nJobSuccess\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12&\n\x02\x61t\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestampb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,11 +34,11 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'swarmd.api.protos.stats_pb2
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_STATSREQUEST']._serialized_start=110
-  _globals['_STATSREQUEST']._serialized_end=191
-  _globals['_STATSRESPONSE']._serialized_start=193
-  _globals['_STATSRESPONSE']._serialized_end=245
-  _globals['_TASKSTATS']._serialized_start=248
-  _globals['_TASKSTATS']._serialized_end=516
-  _globals['_JOBSUCCESS']._serialized_start=518
-  _globals['_JOBSUCCESS']._serialized_end=622
+  _globals['_STATSREQUEST']._serialized_end=212
+  _globals['_STATSRESPONSE']._serialized_start=214
+  _globals['_STATSRESPONSE']._serialized_end=266
+  _globals['_TASKSTATS']._serialized_start=269
+  _globals['_TASKSTATS']._serialized_end=579
+  _globals['_JOBSUCCESS']._serialized_start=581
+  _globals['_JOBSUCCESS']._serialized_end=685
 # @@protoc_insertion_point(module_scope)

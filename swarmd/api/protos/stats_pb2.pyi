@@ -29,8 +29,10 @@ class StatsRequest(_message.Message):
     TASK_IDS_FIELD_NUMBER: _builtins.int
     SERVICE_IDS_FIELD_NUMBER: _builtins.int
     CPU_WINDOW_SECONDS_FIELD_NUMBER: _builtins.int
+    LISTS_PORTS_FIELD_NUMBER: _builtins.int
     cpu_window_seconds: _builtins.float
     """The time over which cpu_percent is measured, at most 5. If 0, cpu_percent is not measured."""
+    lists_ports: _builtins.bool
     @_builtins.property
     def task_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -41,10 +43,11 @@ class StatsRequest(_message.Message):
         task_ids: _abc.Iterable[_builtins.str] | None = ...,
         service_ids: _abc.Iterable[_builtins.str] | None = ...,
         cpu_window_seconds: _builtins.float = ...,
+        lists_ports: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cpu_window_seconds", b"cpu_window_seconds", "service_ids", b"service_ids", "task_ids", b"task_ids"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cpu_window_seconds", b"cpu_window_seconds", "lists_ports", b"lists_ports", "service_ids", b"service_ids", "task_ids", b"task_ids"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -85,6 +88,8 @@ class TaskStats(_message.Message):
     RESTARTS_FIELD_NUMBER: _builtins.int
     SERVICE_ID_FIELD_NUMBER: _builtins.int
     OOM_KILLS_FIELD_NUMBER: _builtins.int
+    OPEN_PORTS_FIELD_NUMBER: _builtins.int
+    CLOSED_PORTS_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     cpu_seconds: _builtins.float
     cpu_percent: _builtins.float
@@ -100,6 +105,14 @@ class TaskStats(_message.Message):
     """The processes of the task that the kernel killed for lack of memory."""
     @_builtins.property
     def started_at(self) -> _timestamp_pb2.Timestamp: ...
+    @_builtins.property
+    def open_ports(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The unpublished ports on which a host process listens, such as "6379" or "53/udp", by whether
+        other machines can connect. Only with `lists_ports`. Since 0.9.0.
+        """
+
+    @_builtins.property
+    def closed_ports(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
@@ -114,10 +127,12 @@ class TaskStats(_message.Message):
         restarts: _builtins.int = ...,
         service_id: _builtins.str = ...,
         oom_kills: _builtins.int = ...,
+        open_ports: _abc.Iterable[_builtins.str] | None = ...,
+        closed_ports: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["started_at", b"started_at"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cpu_percent", b"cpu_percent", "cpu_seconds", b"cpu_seconds", "memory_bytes", b"memory_bytes", "memory_limit_bytes", b"memory_limit_bytes", "oom_kills", b"oom_kills", "processes", b"processes", "restarts", b"restarts", "service_id", b"service_id", "started_at", b"started_at", "task_id", b"task_id", "uptime_seconds", b"uptime_seconds"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["closed_ports", b"closed_ports", "cpu_percent", b"cpu_percent", "cpu_seconds", b"cpu_seconds", "memory_bytes", b"memory_bytes", "memory_limit_bytes", b"memory_limit_bytes", "oom_kills", b"oom_kills", "open_ports", b"open_ports", "processes", b"processes", "restarts", b"restarts", "service_id", b"service_id", "started_at", b"started_at", "task_id", b"task_id", "uptime_seconds", b"uptime_seconds"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -136,7 +136,8 @@ def _facts(program: Program) -> Iterator[tuple[str, str]]:
     yield "Command", shlex.join(details.command).replace(words.LITERAL_BRACES, "{{")
     places = (("as", details.user), ("in", details.directory), ("on", words.listed(details.hosts)))
     yield "Runs", ", ".join(f"{word} {value}" for word, value in places if value)
-    yield "Ports", ", ".join(map(str, details.ports))
+    unpublished = words.unpublished_ports(details.open_ports, details.closed_ports)
+    yield "Ports", "; ".join(filter(None, (", ".join(map(str, details.ports)), unpublished)))
     release = f"{details.release}, deployed at {words.clock(details.deployed_at)}"
     yield "Release", f"{release} by {details.author}" if details.author else release
     for name, count in sorted(state.other_releases.items()):

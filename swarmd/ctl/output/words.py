@@ -12,6 +12,7 @@ from swarmd.ctl.json_messages import ProgramEvent
 LITERAL_BRACES: Final = '{{"{{"}}'
 """The template that expands to two opening braces."""
 _MAX_NAMES: Final = 3
+_MAX_PORTS: Final = 10
 _UNITS: Final = ((86400, "d"), (3600, "h"), (60, "min"))
 
 
@@ -61,3 +62,12 @@ def event_details(event: ProgramEvent) -> str:
     elif text and uptime >= 1:
         text += f" after {span(uptime)}"
     return ": ".join(filter(None, (text, event.said)))
+
+
+def unpublished_ports(opened: Sequence[str], closed: Sequence[str]) -> str:
+    """Return text such as "6379 (not published, closed to other machines)", or ""."""
+    return "; ".join(
+        f"{listed(ports, _MAX_PORTS)} (not published, {state} to other machines)"
+        for ports, state in ((opened, "open"), (closed, "closed"))
+        if ports
+    )

@@ -1,17 +1,22 @@
 """Deploy a stack whose files have been read, or show what that would do."""
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 import click
 
 from swarmd import api
 from swarmd.api.protos.deployments_pb2 import StartDeploymentRequest
+from swarmd.api.protos.programs_pb2 import ListProgramsRequest
+from swarmd.api.runtime import images
 from swarmd.api.settings import cluster_warnings
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.domains import check_domains
+from swarmd.ctl.client.reconnection import optional
 from swarmd.ctl.client.resolve import list_stack_objects
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.stack import Stack
+from swarmd.ctl.output import words
+from swarmd.ctl.output.render import echo_wrapped
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options
@@ -63,10 +68,27 @@ async def run(
 
     status = await run_deployment(control, request, options, deploy_from_client, add_specs)
     if not (status or options.detach):
+        if not options.quiet:
+            await _show_unpublished_ports(control, desired, options.differences)
         await show_urls(
             control, desired.services.values(), options.timeout_seconds, quiet=options.quiet
         )
     return status
+
+
+async def _show_unpublished_ports(control: Control, stack: Stack, changed: Container[str]) -> None:
+    """Name the unpublished ports of the new and changed host processes."""
+    names = [
+        f"service/{name}"
+        for name, spec in stack.services.items()
+        if name in changed and images.is_host(spec.task.container.image)
+    ]
+    with optional():
+        request = ListProgramsRequest(names=names)
+        for program in (await control.programs.ListPrograms(request)).programs if names else ():
+            details = program.details
+            if text := words.unpublished_ports(details.open_ports, details.closed_ports):
+                echo_wrapped(f"{program.state.name} listens on {text}", err=True)
 
 
 async def _print_deploy_warnings(

@@ -1,5 +1,7 @@
 """The node call that reports the resource use of tasks."""
 
+import asyncio
+from collections.abc import Callable, Iterable
 from typing import Final
 
 import psutil
@@ -7,6 +9,7 @@ import psutil
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.stats_pb2 import StatsRequest, StatsResponse, TaskStats
+from swarmd.api.tasks import is_host_process
 from swarmd.common.clock import Clock
 from swarmd.errors import InvalidArgumentError
 from swarmd.rpc.node_calls import NodeStream, decode
@@ -17,7 +20,12 @@ _MAX_WINDOW_SECONDS: Final = 5.0
 _TASKS_PER_MESSAGE: Final = 1000
 
 
-async def send_stats(tasks: TaskSet, clock: Clock, message: bytes, stream: NodeStream) -> None:
+ListPorts = Callable[[api.Task], dict[str, bool]]
+
+
+async def send_stats(
+    tasks: TaskSet, list_ports: ListPorts, clock: Clock, message: bytes, stream: NodeStream
+) -> None:
     """Measure the selected tasks and send the results."""
     request = decode(StatsRequest, message)
     if not 0 <= request.cpu_window_seconds <= _MAX_WINDOW_SECONDS:
@@ -38,9 +46,26 @@ async def send_stats(tasks: TaskSet, clock: Clock, message: bytes, stream: NodeS
         for task, _ in selected
         if task.id in first and task.id in last
     ]
+    if request.lists_ports:
+        await asyncio.to_thread(_add_ports, results, selected, list_ports)
     for start in range(0, len(results), _TASKS_PER_MESSAGE):
         response = StatsResponse(tasks=results[start : start + _TASKS_PER_MESSAGE])
         await stream.send(response.SerializeToString())
+
+
+def _add_ports(
+    results: Iterable[TaskStats],
+    selected: Iterable[tuple[api.Task, api.TaskStatus]],
+    list_ports: ListPorts,
+) -> None:
+    by_id = {result.task_id: result for result in results}
+    for task, status in selected:
+        if (result := by_id.get(task.id)) and is_host_process(task):
+            current = api.Task()
+            current.CopyFrom(task)
+            current.status.CopyFrom(status)
+            for port, is_open in list_ports(current).items():
+                (result.open_ports if is_open else result.closed_ports).append(port)
 
 
 def _describe(

@@ -144,6 +144,7 @@ class Runtime:
             disabled=config.networks == "off",
             data_path=config.data_path_addr,
         )
+        self.list_unpublished_ports = self._networks.list_unpublished_ports
         self._mesh = RoutingMesh(self.routing, host.network, dirs, clock)
         self._dns = NodeDns(self.routing, state_dir, host.network, clock)
         connectivity = Connectivity(

@@ -1,4 +1,4 @@
-"""Keep other machines from bypassing the bind address of a host process's published port.
+"""Keep other machines from bypassing a host process's published port, or its bind address.
 
 A host process usually listens on all addresses, whichever address its port is published on. The
 rules match its sockets by cgroup, so other programs can use the same port number at other
@@ -15,6 +15,7 @@ from swarmd.api.networking import addresses, listening
 from swarmd.api.networking.private_networks import shares_host_network
 from swarmd.api.protos.discovery_pb2 import FoundService
 from swarmd.api.runtime import host_tasks
+from swarmd.api.settings import options
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from workers.agent.executors.supervisor.port_allocator import PORT_RANGE
@@ -58,6 +59,9 @@ def task_rules(task: api.Task, service: FoundService | None) -> tuple[str, ...]:
                     allowed.append(f"{match} ip daddr {address} accept")
             elif is_direct:
                 allowed.append(f"{match} accept")
+        is_forwarded = host_tasks.has_chosen_port(task) and port.publish_mode != api.PortConfig.HOST
+        if is_forwarded and (binding or options.of_task(task).isolate is not False):
+            rejected.append(f"{_match_chosen_port(port)} {reject}")
     bridges = (f'iifname "{name}" accept' for name in desired.task_bridges(task))
     return (*bridges, *allowed, *rejected) if rejected else ()
 
@@ -78,8 +82,13 @@ def _match_listeners(task: api.Task, port: api.PortConfig) -> Iterator[str]:
     for number in sorted({port.target_port, port.published_port} - {0}):
         if number == port.target_port or port.publish_mode == api.PortConfig.HOST:
             yield f"{protocol} dport {number}"
-    if host_tasks.has_chosen_port(task):
-        yield f"{protocol} dport {PORT_RANGE[0]}-{PORT_RANGE[-1]}"
+    if host_tasks.has_chosen_port(task) and port.publish_mode == api.PortConfig.HOST:
+        yield _match_chosen_port(port)
+
+
+def _match_chosen_port(port: api.PortConfig) -> str:
+    protocol = api.PortConfig.Protocol.Name(port.protocol).lower()
+    return f"{protocol} dport {PORT_RANGE[0]}-{PORT_RANGE[-1]}"
 
 
 def build_table(

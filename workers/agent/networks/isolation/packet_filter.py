@@ -46,9 +46,13 @@ class PacketFilter:
                 await asyncio.to_thread(private_tasks.route_to_loopback, bridges)
         else:
             await asyncio.to_thread(self._forwarding.restore)
-            await self._table.apply(None)
+            await self._table.apply_for((), lambda _: None)
         await self._apply_bridge(policy)
         self._update_warning(has_processes=bool(isolated))
+
+    def isolates(self, task: api.Task) -> bool:
+        """Return whether rules keep other machines from the unpublished ports of a host process."""
+        return task.id in self._table.task_ids
 
     async def watch(self, on_modified: Callable[[], None], clock: Clock) -> None:
         """Call `on_modified` whenever another program changes the rules, until cancelled."""

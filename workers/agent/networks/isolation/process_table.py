@@ -26,6 +26,8 @@ class ProcessTable(ManagedTable):
         self._finder = processes.ProcessFinder()
         self.unsupported = "" if cgroup_mount() else "cgroup v2 is not mounted"
         """The reason why the rules of processes are omitted, or empty."""
+        self.task_ids: frozenset[str] = frozenset()
+        """The tasks whose rules are installed."""
         self._has_worked = False
 
     async def apply_for(
@@ -46,6 +48,7 @@ class ProcessTable(ManagedTable):
                 self.unsupported = "this requires Linux 5.15 and nftables 0.9.9"
             else:
                 self._has_worked |= bool(found)
+                self.task_ids = frozenset(process.task_id for process in found)
             return
 
     async def _find(self, tasks: Sequence[api.Task]) -> tuple[Process, ...]:

@@ -28,7 +28,7 @@ from workers.agent.executors import AttachedNetwork
 from workers.agent.executors.errors import NotReadyError, RejectedError, TemporaryError
 from workers.agent.executors.supervisor.isolation import is_isolated
 from workers.agent.networks.host import NetworkHost
-from workers.agent.networks.isolation import private_tasks
+from workers.agent.networks.isolation import private_tasks, unpublished
 from workers.agent.networks.isolation.bound_ports import task_rules
 from workers.agent.networks.isolation.ruleset import Policy, node_sources
 from workers.agent.networks.overlay import desired, host_description, plan, wireguard
@@ -190,6 +190,11 @@ class OverlayDriver:
         for attachment in filter(is_managed, task.networks):
             if attachment.network.id not in self._filtered:
                 raise self._explain_wait(attachment.network)
+
+    def list_unpublished_ports(self, task: api.Task) -> dict[str, bool]:
+        """Return whether other machines reach each such port of a running host process. Blocks."""
+        is_closed = is_private(task) or self._filter.isolates(task)
+        return unpublished.find(task, is_closed=is_closed)
 
     def _explain_wait(self, network: api.Network) -> TemporaryError:
         self.wake()

@@ -41,6 +41,9 @@ def describe(
     }
     is_complete = all(task.id in usage for task in running)  # a partial sum would mislead
     samples = [usage[task.id] for task in running if is_complete]
+    known = [usage[task.id] for task in running if task.id in usage]
+    open_ports = {port for item in known for port in item.open_ports}
+    closed_ports = {port for item in known for port in item.closed_ports}
     user, directory = container.user, container.dir
     if images.is_host(container.image):
         user, directory = host_defaults.describe(summary.service.spec, user_name(os.getuid()))
@@ -57,7 +60,13 @@ def describe(
         cpu_percent=sum(item.cpu_percent for item in samples),
         memory_bytes=sum(item.memory_bytes for item in samples),
         oom_kills=sum(item.oom_kills for item in samples),
+        open_ports=_in_order(open_ports),
+        closed_ports=_in_order(closed_ports - open_ports),
     )
+
+
+def _in_order(ports: Iterable[str]) -> list[str]:
+    return sorted(ports, key=lambda port: (len(port.partition("/")[0]), port))
 
 
 def _by_start(candidates: Iterable[api.Task]) -> list[str]:
@@ -107,7 +116,9 @@ class NodeReader:
     async def usage(self, running: Collection[api.Task]) -> dict[str, TaskStats]:
         """Return the resource use by task ID."""
         service_ids = {task.service_id for task in running}
-        request = StatsRequest(service_ids=service_ids, cpu_window_seconds=_CPU_SECONDS)
+        request = StatsRequest(
+            service_ids=service_ids, cpu_window_seconds=_CPU_SECONDS, lists_ports=True
+        )
         results: dict[str, TaskStats] = {}
 
         async def read(node_id: str) -> None:

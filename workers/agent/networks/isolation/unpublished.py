@@ -1,0 +1,20 @@
+"""Find the ports on which a host process listens without publishing them."""
+
+from swarmd import api
+from workers.agent.networks.ingress import loopback
+from workers.agent.networks.ingress.listeners import list_task_listeners
+
+
+def find(task: api.Task, *, is_closed: bool) -> dict[str, bool]:
+    """Return whether other machines can connect, by the name of each port. Blocks."""
+    listeners = list_task_listeners(task) or []
+    published = {
+        item
+        for port in task.endpoint.ports
+        for item in loopback.find_listeners(task, port, listeners)
+    }
+    ports: dict[str, bool] = {}
+    for listener in set(listeners) - published:
+        name = f"{listener.port}/{listener.protocol}".removesuffix("/tcp")
+        ports[name] = ports.get(name, False) or not (is_closed or listener.is_loopback)
+    return ports
