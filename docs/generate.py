@@ -15,8 +15,9 @@ from prometheus_client.core import Metric
 from docs import stack_schema
 from swarmd.api import labels
 from swarmd.api.replicas import overlap, state, summary
-from swarmd.api.settings import kinds
+from swarmd.api.settings import kinds, spec_defaults
 from swarmd.api.settings.options import OPTIONS, Option, Scope
+from swarmd.api.settings.spec_defaults import Source
 from swarmd.cli.chaos import chaos
 from swarmd.cli.main import main as swarmd
 from swarmd.cli.run import run
@@ -165,7 +166,7 @@ def _states() -> Iterator[str]:
     titles = {
         overlap.Occasion.PREPARE: "The new task is prepared",
         overlap.Occasion.START_FIRST: "`start-first`",
-        overlap.Occasion.BY_DEFAULT: "`start-first` by default, with a domain",
+        overlap.Occasion.BY_DEFAULT: "`start-first` [by default](defaults.md)",
         overlap.Occasion.HUNG: "A hung task is still stopping",
         overlap.Occasion.CHILDREN: "The children of a task are still stopping",
     }
@@ -176,8 +177,33 @@ def _states() -> Iterator[str]:
     yield _table(["Overlap", "Not allowed for a task if"], rows)
 
 
+def _defaults() -> Iterator[str]:
+    names = {
+        Source.START: "`start`",
+        Source.DEPLOY: "`deploy`",
+        Source.STACK_DEPLOY: "`stack deploy`",
+    }
+
+    def commands(sources: Source) -> str:
+        listed = ", ".join(name for source, name in names.items() if source in sources)
+        return "All" if sources is Source.ALL else listed
+
+    rows = (
+        [
+            f"`{row.setting.name}`",
+            f"{row.description}. {row.reason}".strip(),
+            commands(row.processes),
+            commands(row.containers),
+            "Yes" if row.is_kept else "",
+        ]
+        for row in spec_defaults.TABLE
+    )
+    yield _table(["Setting", "Default", "For host processes of", "For containers of", "Kept"], rows)
+
+
 GENERATORS: Final[dict[str, Callable[[], Iterator[str]]]] = {
     "configuration.md": _configuration,
+    "defaults.md": _defaults,
     "metrics.md": _metrics,
     "service-options.md": _service_options,
     "states.md": _states,

@@ -8,6 +8,9 @@ STACK: Final = "com.docker.stack.namespace"
 STACK_IMAGE: Final = "com.docker.stack.image"
 """Docker's label on a service of a stack: the image as its file names it."""
 
+KEPT_DEFAULTS: Final = "swarmd.kept-defaults"
+"""On each service of a stack: the defaults with which the stack was created, as a query string."""
+
 STOPPED: Final = "swarmd.stopped"
 """On a stopped service: the values that starting it restores."""
 
@@ -71,7 +74,7 @@ DEPENDS_ON: Final = "swarmd.depends-on"
 CRON: Final = "swarmd.cron"
 """A cron expression, such as `30 3 * * *`, `@daily` or `@every 90m`."""
 CRON_TIMEZONE: Final = "swarmd.cron.timezone"
-"""A time zone, such as `Europe/Berlin`. The default is UTC."""
+"""A time zone, such as `Europe/Berlin`. Without it, a schedule is in UTC."""
 CRON_OVERLAP: Final = "swarmd.cron.overlap"
 """The action if the previous run is still active: `skip`, `queue` or `replace`."""
 CRON_MISSED: Final = "swarmd.cron.missed"

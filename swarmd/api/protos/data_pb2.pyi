@@ -400,6 +400,7 @@ class DataDirectory(_message.Message):
     STAMP_FIELD_NUMBER: _builtins.int
     STACK_FIELD_NUMBER: _builtins.int
     IN_USE_FIELD_NUMBER: _builtins.int
+    OWNER_FIELD_NUMBER: _builtins.int
     replica: _builtins.str
     node_id: _builtins.str
     hostname: _builtins.str
@@ -411,6 +412,8 @@ class DataDirectory(_message.Message):
     path: _builtins.str
     stack: _builtins.str
     in_use: _builtins.bool
+    owner: _builtins.str
+    """The user who owns it, if it has files. Since 0.9.0."""
     @_builtins.property
     def stamp(self) -> Global___DataStamp: ...
     def __init__(
@@ -426,10 +429,11 @@ class DataDirectory(_message.Message):
         stamp: Global___DataStamp | None = ...,
         stack: _builtins.str = ...,
         in_use: _builtins.bool = ...,
+        owner: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["stamp", b"stamp"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes", b"bytes", "error", b"error", "hostname", b"hostname", "in_use", b"in_use", "node_id", b"node_id", "path", b"path", "replica", b"replica", "stack", b"stack", "stamp", b"stamp", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes", b"bytes", "error", b"error", "hostname", b"hostname", "in_use", b"in_use", "node_id", b"node_id", "owner", b"owner", "path", b"path", "replica", b"replica", "stack", b"stack", "stamp", b"stamp", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -24,7 +24,7 @@ class Occasion(Flag):
     START_FIRST = auto()
     """The update order is start-first."""
     BY_DEFAULT = auto()
-    """Clients choose start-first, because the service has a domain."""
+    """Clients choose start-first, because the service has a domain or a published port."""
     HUNG = auto()
     """An unhealthy task does not exit after its stop signal."""
     CHILDREN = auto()

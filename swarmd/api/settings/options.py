@@ -487,8 +487,7 @@ class ServiceOptions:
         "swarmd.isolate",
         option_types.BOOLEAN,
         Scope.PROCESS,
-        "Restrict a host process to its overlay networks and published ports. On by default, unless"
-        " its only network is its stack's default network",
+        "Restrict a host process to its overlay networks and published ports. On by default",
         example="false",
         if_invalid=True,
         traits=Trait.NONE,
@@ -1008,7 +1007,7 @@ class ServiceOptions:
         labels.CRON_TIMEZONE,
         option_types.TIME_ZONE,
         Scope.SCHEDULE,
-        "Time zone of the schedule, instead of UTC",
+        "Time zone of the schedule. By default, the server's, or UTC in `service create`",
         unset=UTC,
         example="Europe/Berlin",
         requires="schedule",

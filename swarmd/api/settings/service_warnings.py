@@ -13,7 +13,7 @@ from swarmd.api.networking import listening
 from swarmd.api.releases import artifacts
 from swarmd.api.replicas import traits
 from swarmd.api.runtime import images, log_drivers
-from swarmd.api.settings import options
+from swarmd.api.settings import options, spec_defaults
 from swarmd.api.settings.options import Scope
 
 _DOCKER_RESTART_SECONDS: Final = 5
@@ -26,6 +26,7 @@ _NETWORK_OPTIONS: Final = (
 )
 _OWN_LABELS: Final = frozenset(
     {
+        labels.KEPT_DEFAULTS,
         labels.STOPPED,
         labels.STARTED_BY,
         labels.ENV_FILE_NAMES,
@@ -144,11 +145,8 @@ def _restart(spec: api.ServiceSpec) -> Iterator[str]:
 
 
 def _schedule(spec: api.ServiceSpec) -> Iterator[str]:
-    schedule = spec.annotations.labels.get(options.OPTIONS["schedule"].label, "")
-    if not schedule or schedule.startswith(("@every", "TZ=", "CRON_TZ=")):
-        return
     has_zone = any(item.startswith("TZ=") and "UTC" not in item for item in spec.task.container.env)
-    if has_zone and options.OPTIONS["schedule_timezone"].label not in spec.annotations.labels:
+    if has_zone and spec_defaults.has_calendar(spec) and not spec_defaults.TIME_ZONE.read(spec):
         yield (
             "TZ does not apply to the schedule, which is in UTC: set --schedule-timezone, or"
             " schedule_timezone in a Compose file"

@@ -77,7 +77,7 @@ def _attachments(stack: str, service: _Value, section: _Value, context: LoadCont
     for name, settings in service.get("networks", {}).items():
         network = full_name(stack, name, section)
         if network in LOCAL_NETWORKS:
-            if is_process and network != "host":
+            if is_process and network == "bridge":
                 yield ("networks", name), "a host process always has the host's network"
             for key in settings:
                 yield ("networks", name, key), f"the {network} network does not support it"

@@ -13,13 +13,14 @@ from swarmd.ctl.compose.stack import Stack
 
 
 def with_cluster_networks(
-    context: LoadContext, nodes: Sequence[api.Node], existing: Iterable[api.Network] = ()
+    context: LoadContext, nodes: Sequence[api.Node], existing: Sequence[api.Network] = ()
 ) -> LoadContext:
     """Return a copy of the context with the cluster's network capabilities."""
     return replace(
         context,
         network_drivers=routing_mesh.drivers(nodes),
         process_nodes_have_overlay=routing_mesh.covers_process_nodes(nodes),
+        internal_networks={item.spec.annotations.name for item in existing if item.spec.internal},
         existing_drivers={
             network.spec.annotations.name: driver(network)
             for network in existing

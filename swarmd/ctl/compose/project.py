@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api.networks import NODES
+from swarmd.api.settings.spec_defaults import Kept, Source
 from swarmd.ctl.compose import env_file, variables, yaml_reader
 from swarmd.ctl.compose.dotenv import add_dotenv_hint, dotenv_hint
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
@@ -40,6 +41,12 @@ class LoadContext:
     """The stack's current services, by Compose name. They keep using overlays that they have."""
     as_compose: bool = False
     """Whether the command is `deploy`, which follows Compose and not `docker stack`."""
+    source: Source = Source.OTHER
+    """The command whose defaults apply."""
+    kept: Kept | None = None
+    """The defaults that the stack keeps."""
+    internal_networks: AbstractSet[str] = frozenset()
+    """The names of the cluster's internal networks."""
     is_only_node: bool = False
     """Whether the client runs on the cluster's only node, so that its paths are the node's."""
 

@@ -15,10 +15,9 @@ from swarmd.api.labels import STACK_IMAGE
 from swarmd.api.networking import domains, listening, routing_mesh
 from swarmd.api.networks import NODES
 from swarmd.api.releases.artifact_sources import is_inner_directory, normalize_inner_directory
-from swarmd.api.replicas import overlap
 from swarmd.api.runtime import images, secret_env, security_options
 from swarmd.api.scheduling import constraints, resources
-from swarmd.api.settings import options
+from swarmd.api.settings import options, spec_defaults
 from swarmd.common.text import NAME, NAME_RULE
 from swarmd.ctl.compose import artifacts, service_options
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
@@ -54,6 +53,12 @@ _DEPLOY_ALIASES: Final = {
     "mem_reservation": ("resources", "reservations", "memory"),
     "pids_limit": ("resources", "limits", "pids"),
     "scale": ("replicas",),
+}
+_NO_DEFAULT: Final = {
+    "user": "user is missing: name the account that runs the program. There is no default with"
+    " several servers, or if a grant or existing data has several users",
+    "schedule_timezone": "the server has reported no time zone: set schedule_timezone under"
+    " x-swarmd, for example to UTC",
 }
 Value = Mapping[str, Any]
 
@@ -104,9 +109,7 @@ def service_spec(
         spec, service, key_path, mesh=had_mesh or joins_overlay_by_default(service, context)
     )
     service_options.resolve_domains(spec, service, _full_names("secret", stack, project), key_path)
-    for kind in ("update", "rollback") if overlap.suits_start_first(spec) else ():
-        if "order" not in deploy.get(f"{kind}_config", {}):
-            overlap.set_order(spec, kind, starts_first=True)
+    _check_no_network(stack, name, spec, project, context)
     spec.task.networks.extend(_build_attachments(stack, name, service, project, context))
     if not images.is_host(image):  # as in Docker; a host process keeps its first network first
         spec.task.networks.sort(key=lambda attachment: attachment.target)
@@ -114,6 +117,49 @@ def service_spec(
         spec.task.log_driver.name = service["logging"].get("driver", "")
         spec.task.log_driver.options.update(service["logging"].get("options", {}))
     return spec, warnings
+
+
+def apply_defaults(
+    spec: api.ServiceSpec, service: Value, context: LoadContext, key_path: KeyPath
+) -> list[spec_defaults.Setting]:
+    """Write the defaults, and return the settings that got one. Raise ComposeError."""
+    unset = [row.setting for row in spec_defaults.find_unset(spec, context.source) if row.is_kept]
+    for row in spec_defaults.apply_kept(spec, context.kept):
+        raise ComposeError(_NO_DEFAULT[row.setting.name], key_path)
+    deploy = service.get("deploy", {})
+    explicit = [
+        f"{kind}_order"
+        for kind in ("update", "rollback")
+        if "order" in deploy.get(f"{kind}_config", {})
+    ]
+    return unset + spec_defaults.apply_others(spec, context.source, explicit)
+
+
+def _check_no_network(
+    stack: str, name: str, spec: api.ServiceSpec, project: Project, context: LoadContext
+) -> None:
+    """Refuse a setting that should keep the service from the outside, but would not."""
+    service, section = project.section("services")[name], project.section("networks")
+    is_process = images.is_host(service["image"])
+    keys = service_networks(name, service, section, context)
+    names = [full_name(stack, key, section) for key in keys]
+    fix = "give it only a network with `internal: true`"
+    if is_process:
+        fix += ", and set `private_network: true` under x-swarmd"
+    has_no_network = service.get("network_mode") == "none" or (is_process and "none" in names)
+    if has_no_network and (is_process or context.as_compose):
+        key = "network_mode" if "network_mode" in service else "networks"
+        raise ComposeError(f"the network `none` is not supported: {fix}", ("services", name, key))
+    is_internal = names and all(
+        section.get(key, {}).get("internal") or network in context.internal_networks
+        for key, network in zip(keys, names, strict=True)
+    )
+    if is_process and is_internal and not options.of_service(spec).private_network:
+        raise ComposeError(
+            "an internal network does not keep a host process from reaching the outside: set"
+            " `private_network: true` under x-swarmd, or add a network that is not internal",
+            ("services", name, "networks"),
+        )
 
 
 def has_build(name: str, project: Project) -> bool:

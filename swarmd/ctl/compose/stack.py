@@ -11,6 +11,7 @@ from swarmd.api.networking import routing_mesh
 from swarmd.api.runtime import images, secret_env
 from swarmd.api.scheduling.placement_keys import find_mistakes
 from swarmd.api.settings import options, service_warnings
+from swarmd.api.settings.spec_defaults import Setting
 from swarmd.common.text import NAME, NAME_RULE
 from swarmd.ctl.compose import ignored
 from swarmd.ctl.compose.dependencies import resolve_dependencies
@@ -25,7 +26,7 @@ from swarmd.ctl.compose.objects import (
     used_networks,
 )
 from swarmd.ctl.compose.project import LoadContext, Project
-from swarmd.ctl.compose.services import has_build, service_spec, working_dir
+from swarmd.ctl.compose.services import apply_defaults, has_build, service_spec, working_dir
 from swarmd.errors import InvalidArgumentError
 
 _KINDS: Final = ("network", "secret", "config")
@@ -48,6 +49,8 @@ class Stack:
     """The `${NAME}` reference for each substituted value."""
     built: frozenset[str] = frozenset()
     """The services that have a `build` section."""
+    defaulted: dict[str, list[Setting]] = field(default_factory=dict)
+    """For each service, the settings that its files leave to a default."""
 
 
 def build_stack(name: str, project: Project, context: LoadContext) -> Stack:
@@ -65,6 +68,7 @@ def build_stack(name: str, project: Project, context: LoadContext) -> Stack:
 
 def _build(name: str, project: Project, context: LoadContext) -> Stack:
     services: dict[str, api.ServiceSpec] = {}
+    defaulted: dict[str, list[Setting]] = {}
     warnings: list[ComposeError] = []
     for key, service in sorted(project.section("services").items()):
         spec, port_warnings = service_spec(name, key, service, project, context)
@@ -76,6 +80,7 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
             options.set_option(spec, options.OPTIONS["data_from"], f"{name}_{replica}")
         if data_name := options.of_service(spec).data_name:
             options.set_option(spec, options.OPTIONS["data_name"], f"{name}_{data_name}")
+        defaulted[spec.annotations.name] = apply_defaults(spec, service, context, ("services", key))
         warnings += (ComposeError(text, ("services", key, "ports")) for text in port_warnings)
         warnings += (
             ComposeError(text, ("services", key)) for text in service_warnings.of_spec(spec)
@@ -108,6 +113,7 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
             f"{name}_{key}": {f"{name}_{other}" for other in others}
             for key, others in graph.restarted_with.items()
         },
+        defaulted=defaulted,
         placeholders=project.placeholders(),
         built=frozenset(f"{name}_{key}" for key in graph.order if has_build(key, project)),
         notices=(

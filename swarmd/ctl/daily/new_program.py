@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, NotRequired, TypedDict
 
+from swarmd.common.environment import UNBUFFERED
 from swarmd.common.text import NAME, NAME_RULE, is_unicode
 from swarmd.ctl import release_links
 from swarmd.ctl.daily import shell_path
@@ -19,7 +20,6 @@ from swarmd.ctl.release_links import leads_to
 from swarmd.errors import AlreadyExistsError, InvalidArgumentError, UnimplementedError
 from swarmd.rpc.local_socket import invoking_user
 
-UNBUFFERED: Final = {"PYTHONUNBUFFERED": "1"}
 _MONITOR: Final = "2s"  # how long a start or restart waits to see that the program keeps running
 _MAX_VARIABLES: Final = 8
 
@@ -107,7 +107,7 @@ class NewProgram:
             "replicated": {"replicas": 1},
             "update": {"parallelism": 1, "monitor": _MONITOR},
         }
-        write_variables(spec, UNBUFFERED)
+        write_variables(spec, {UNBUFFERED: "1"})
         return spec
 
     def set_command(self, spec: Spec, *, has_own_path: bool) -> None:

@@ -1,7 +1,6 @@
 """The flags of `service create` in `start NAME -- COMMAND`, which loads this module on demand."""
 
 import asyncio
-import time
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, cast
 
@@ -11,7 +10,8 @@ from google.protobuf import json_format
 from swarmd import api
 from swarmd.api import labels
 from swarmd.api.runtime import secret_env
-from swarmd.api.settings import options, service_warnings
+from swarmd.api.settings import options, service_warnings, spec_defaults
+from swarmd.common.environment import UNBUFFERED
 from swarmd.ctl.client.artifacts import resolve_artifact_flags
 from swarmd.ctl.client.connection import connect, reporting_call_errors
 from swarmd.ctl.commands.service import change
@@ -22,11 +22,12 @@ from swarmd.ctl.commands.service.flags.service_spec import merge
 from swarmd.ctl.daily import new_program, shell_path
 from swarmd.ctl.daily.new_program import Spec
 from swarmd.ctl.output import words
-from swarmd.ctl.output.render import echo_wrapped, warn_wrapped
+from swarmd.ctl.output.render import warn_wrapped
 from swarmd.ctl.settings import Settings
 from swarmd.ctl.stacks import file_variables
 from swarmd.ctl.values import flatten
 from swarmd.errors import FailedPreconditionError
+from swarmd.system import time_zone
 
 _COMMON: Final = (
     *("--env", "--env-file", "--replicas", "--user", "--memory-limit"),
@@ -93,9 +94,6 @@ class StartFlags:
             }
             for warning in found.warnings:
                 warn_wrapped(warning)
-        if "schedule" in flags and "schedule_timezone" not in flags and time.localtime().tm_gmtoff:
-            note = "a new schedule is in UTC, unless you add --schedule-timezone"
-            echo_wrapped(note, "Note: ", err=True)
         if "label" in flags:
             flags["label_add"] = tuple(flatten(flags.pop("label")))
 
@@ -119,6 +117,11 @@ class StartFlags:
         if flags.get("artifact") and not options.of_service(base).artifact:
             spec.task.container.dir = ""  # the release
         merge(spec, flags)
+        # `start` runs on the program's server.
+        spec_defaults.apply_to_program(spec, None if is_new else base, flags, time_zone.read())
+        is_new_calendar = spec_defaults.has_calendar(spec) and not spec_defaults.has_calendar(base)
+        if is_new_calendar and not spec_defaults.TIME_ZONE.read(spec):
+            raise click.UsageError("This server's time zone has no name: add --schedule-timezone.")
         with reporting_call_errors():
             asyncio.run(_resolve(settings, spec, None if is_new else base, flags))
         for warning in service_warnings.of_spec(spec):
@@ -131,7 +134,7 @@ class StartFlags:
         variables = new_program.read_variables(fields)
         earlier = set(own_labels.pop(labels.ENV_FILE_NAMES, "").split(",")) - {""}
         from_files = earlier if self._from_files is None else set(self._from_files)
-        defaults = {**new_program.UNBUFFERED, "PATH": new_program.literal(shell_path.read())}
+        defaults = {UNBUFFERED: "1", "PATH": new_program.literal(shell_path.read())}
         if removed := sorted(earlier - from_files - self._variables.keys()):
             warn_wrapped(
                 f"this removes {words.listed(removed, _MAX_LISTED)}, because --env-file replaces"

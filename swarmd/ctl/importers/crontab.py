@@ -135,7 +135,7 @@ def _trigger(schedule: str, zone: str) -> dict[str, Any]:
             "mode": "replicated-job",
             "labels": {
                 labels.CRON: schedule,
-                labels.CRON_TIMEZONE: None if zone == "UTC" else zone,
+                labels.CRON_TIMEZONE: zone,
                 labels.CRON_OVERLAP: "queue",
                 labels.CRON_MISSED: "skip",
             },

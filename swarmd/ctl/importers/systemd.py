@@ -143,7 +143,7 @@ def _definition(unit: Unit, zone: str) -> dict[str, Any]:
             repeat_after=repeat_after,
         ),
         "working_dir": directory,
-        "user": user,
+        "user": user or "root",
         **systemd_process.privileges(unit, is_root=is_root),
         **file_system.compose_keys(),
         "environment": systemd_process.environment(unit, file_system.environment),

@@ -63,7 +63,7 @@ def schedule_labels(timer: Unit, zone: str) -> dict[str, str | None]:
         calendars.read(schedule, calendars.read_zone(zone))
     return {
         labels.CRON: schedule,
-        labels.CRON_TIMEZONE: None if zone == "UTC" else zone,
+        labels.CRON_TIMEZONE: zone,
         labels.CRON_MISSED: None if is_persistent else "skip",
     }
 

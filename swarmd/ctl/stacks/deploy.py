@@ -28,7 +28,7 @@ from swarmd.api.releases import canaries
 from swarmd.api.releases.equivalence import keep_stored_form
 from swarmd.api.releases.payload_versions import base_name, next_version
 from swarmd.api.runtime import confinement, replica_data, secret_env
-from swarmd.api.settings import option_support, service_warnings
+from swarmd.api.settings import option_support, service_warnings, spec_defaults
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.artifacts import pin_artifacts
 from swarmd.ctl.client.connection import Control
@@ -307,6 +307,7 @@ async def resolve_specs(
         if current is not None:
             if (build and build.is_rebuilt) or stack.restarted_with[name] & changed:
                 spec.task.force_update += 1
+            spec_defaults.postpone(spec, stored, stack.defaulted.get(name, ()))
             if current.spec != manual_changes.keep(spec, current):
                 changed.add(name)
                 canaries.only_scales(current, spec)  # fail before any service is updated
@@ -362,6 +363,7 @@ def desired_spec(
     replica_data.mark(desired)
     if current is not None:
         secret_env.keep_formats(desired, current.spec)
+        spec_defaults.keep_volumes(desired, current.spec)
         desired.task.force_update = current.spec.task.force_update
         has_same_image = spec.task.container.image == current.spec.annotations.labels.get(
             STACK_IMAGE

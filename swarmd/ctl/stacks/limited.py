@@ -12,7 +12,7 @@ from swarmd.api.lifecycle import manual_changes
 from swarmd.api.protos.access_pb2 import GetIdentityRequest, Grant
 from swarmd.api.protos.deployments_pb2 import GetDeploymentCheckRequest
 from swarmd.api.releases.equivalence import keep_stored_form
-from swarmd.api.settings import option_support, options
+from swarmd.api.settings import option_support, options, spec_defaults
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_stack_objects
 from swarmd.ctl.compose.objects import LOCAL_NETWORKS
@@ -95,10 +95,12 @@ async def _describe(
     existing = await list_stack_objects(control, "service", stack.name)
     offline = settings._replace(resolve_image="never")
     desired = await deploy.resolve_references(stack, objects, existing, offline)
-    request.specs.extend(_as_if_unchanged(spec, existing) for spec in desired.values())
+    request.specs.extend(_as_if_unchanged(spec, stack, existing) for spec in desired.values())
 
 
-def _as_if_unchanged(spec: api.ServiceSpec, existing: Mapping[str, api.Service]) -> api.ServiceSpec:
+def _as_if_unchanged(
+    spec: api.ServiceSpec, stack: Stack, existing: Mapping[str, api.Service]
+) -> api.ServiceSpec:
     """Assume that an artifact has its stored content, or else that it will be supplied.
 
     A file may contain a privileged service of an admin, as long as it does not change it.
@@ -113,4 +115,5 @@ def _as_if_unchanged(spec: api.ServiceSpec, existing: Mapping[str, api.Service])
     if current is None:
         return spec
     keep_stored_form(spec, current.spec)
+    spec_defaults.postpone(spec, current.spec, stack.defaulted.get(spec.annotations.name, ()))
     return manual_changes.keep(spec, current)

@@ -8,7 +8,6 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import labels, nodes, volumes
 from swarmd.api.runtime import images
-from swarmd.api.settings import options
 from swarmd.common.clock import Clock
 from swarmd.ctl.output import words
 from swarmd.ctl.stacks import local_engine
@@ -107,11 +106,6 @@ def _describe_risks(spec: api.ServiceSpec) -> Iterator[str]:
         yield (
             f"{name} starts on any node that has {words.listed(paths)}: to choose the one with its"
             " data, add a placement constraint such as node.hostname==NAME"
-        )
-    elif labels.PIN not in spec.annotations.labels and not options.of_service(spec).pin:
-        yield (
-            f"if its node is lost or drained, {name} starts on another one without its data:"
-            " for a database, add `x-swarmd: {pin: true}`"
         )
 
 

@@ -15,6 +15,7 @@ from swarmd.api.runtime import replica_data
 from swarmd.common.concurrency import wait_any
 from swarmd.errors import FailedPreconditionError, NotFoundError, SwarmError, UnimplementedError
 from swarmd.rpc.node_calls import NodeStream, decode
+from swarmd.rpc.sockets import user_name
 from swarmd.system.commands import CommandError
 from swarmd.system.files.flushing import flush_file_system
 from workers.agent.data import directories, transfer
@@ -159,7 +160,13 @@ async def _measure(tools: Transfer, directory: Directory) -> DataDirectory:
     if not await asyncio.to_thread(directory.path.is_dir):
         raise NotFoundError("directory", str(directory.path))
     size, changed_at = await tools.measure(directory.path)
-    return DataDirectory(path=str(directory.path), bytes=size, stamp=DataStamp(used_at=changed_at))
+    owner = await asyncio.to_thread(_find_owner, directory)
+    stamp = DataStamp(used_at=changed_at)
+    return DataDirectory(path=str(directory.path), bytes=size, stamp=stamp, owner=owner)
+
+
+def _find_owner(directory: Directory) -> str:
+    return "" if directory.is_new() else user_name(directory.path.stat().st_uid)
 
 
 async def _receive(

@@ -32,6 +32,7 @@ async def find_outdated_tasks(
     response = GetPreviewResponse()
 
     def try_changes(tx: WriteTx) -> NoReturn:
+        service_writes.restore_defaults(tx, *request.specs)
         _check_data(tx, request, note.origin).report(response)
         for service_id in request.removed_service_ids:
             tx.services.delete(service_id)

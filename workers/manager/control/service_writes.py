@@ -1,5 +1,6 @@
 """The transactions that create and update services."""
 
+import functools
 import os
 from collections import defaultdict
 from random import Random
@@ -14,7 +15,7 @@ from swarmd.api.protos.revisions_pb2 import RevisionNote, StartCanaryRequest
 from swarmd.api.releases import _builds, canaries, revisions, rollbacks
 from swarmd.api.replicas import failures
 from swarmd.api.runtime import confinement, replica_data
-from swarmd.api.settings import options
+from swarmd.api.settings import options, spec_defaults
 from swarmd.common import ids
 from swarmd.errors import (
     AlreadyExistsError,
@@ -78,6 +79,21 @@ def new_note(
 ) -> RevisionNote:
     """Describe a call for the revision history."""
     return RevisionNote(cause=cause, time=times.timestamp(now), origin=get_origin(tx, context))
+
+
+def restore_defaults(tx: ReadTx, *specs: api.ServiceSpec) -> None:
+    """Add the defaults that a stack keeps to a client's specs. A rollback restores its own."""
+
+    @functools.cache
+    def of_stack(stack: str) -> spec_defaults.Kept | None:
+        return spec_defaults.kept_by(item.spec for item in stack_history.list_services(tx, stack))
+
+    for spec in filter(stack_history.stack_of, specs):
+        stored = [item.spec for item in tx.services.find(by.name(spec.annotations.name))]
+        for old in stored:
+            spec_defaults.keep_volumes(spec, old)
+        kept = spec_defaults.kept_by(stored) if stored else of_stack(stack_history.stack_of(spec))
+        spec_defaults.apply_kept(spec, kept)
 
 
 def new_service(spec: api.ServiceSpec, now: float, rng: Random) -> api.Service:
@@ -173,6 +189,7 @@ def set_spec(
 
 def start_canary(tx: WriteTx, request: StartCanaryRequest, note: RevisionNote) -> api.Service:
     """Replace a service's spec, but limit the update to some of its replicas."""
+    restore_defaults(tx, request.spec)
     env_formats.select_for_new_secrets(tx, request.spec, request.service_id)
     builds.carry_over(request.spec, get_service(tx, request.service_id).spec)
     old, service = _begin_update(tx, request.service_id, request.spec, note)

@@ -25,6 +25,7 @@ class Services(Handlers):
     ) -> api.CreateServiceResponse:
         if not request.HasField("spec"):
             raise invalid_argument()
+        service_writes.restore_defaults(self._store.view(), request.spec)
         env_formats.select_for_new_secrets(self._store.view(), request.spec)
         service = service_writes.new_service(request.spec, self._clock.now(), self._rng)
         service.origin.CopyFrom(service_writes.get_origin(self._store.view(), context))
@@ -81,6 +82,7 @@ class Services(Handlers):
             raise invalid_argument()
         if not request.HasField("spec"):
             raise invalid_argument()
+        service_writes.restore_defaults(self._store.view(), request.spec)
         check_service_spec(request.spec)
         env_formats.select_for_new_secrets(self._store.view(), request.spec, request.service_id)
         cause = RevisionNote.ROLLBACK if request.rollback else RevisionNote.UPDATE

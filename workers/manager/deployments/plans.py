@@ -39,6 +39,7 @@ from workers.manager.control import (
     names,
     payloads,
     restore,
+    service_writes,
     stack_targets,
 )
 from workers.manager.deployments import (
@@ -209,6 +210,7 @@ class Plan:
         stacks = set(map(stack_history.stack_of, request.specs))
         if len(self.specs) < len(request.specs) or stacks - {request.subject}:
             raise InvalidArgumentError("each service needs a unique name and the stack's label")
+        service_writes.restore_defaults(tx, *request.specs)
         for spec in request.specs:
             domains.mark(spec)
             replica_data.mark(spec)

@@ -32,6 +32,7 @@ from swarmd.ctl.importers import (
 from swarmd.ctl.importers.draft import Draft, pinning_note
 from swarmd.ctl.settings import Settings, current_settings
 from swarmd.errors import SwarmError
+from swarmd.system import time_zone
 
 _LOOKUP_SECONDS: Final = 5
 _timezone_option: Final = click.option(
@@ -80,14 +81,9 @@ async def _local_node_name(settings: Settings) -> str:
 
 
 def _timezone(name: str) -> str:
-    """Return the given time zone or the system's. Cron and systemd ignore the caller's TZ."""
-    zone = name or os.path.realpath("/etc/localtime").partition("zoneinfo/")[2]
-    if not zone and Path("/etc/timezone").exists():
-        zone = Path("/etc/timezone").read_text().strip()
-    if not zone and Path("/etc/localtime").exists():
+    """Return the given time zone or the system's."""
+    if not (zone := name or time_zone.read()):
         raise click.UsageError("cannot determine this host's time zone: use --timezone")
-    if zone in ("", "UTC", "Etc/UTC", "UTC0", "Etc/Universal"):
-        return "UTC"
     try:
         calendars.read_zone(zone)
     except ValueError as error:

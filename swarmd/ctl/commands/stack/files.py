@@ -13,7 +13,9 @@ from swarmd.api.networks import NODES
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.protos.revisions_pb2 import FileChoices
 from swarmd.api.runtime import host_tasks, images
+from swarmd.api.settings import spec_defaults
 from swarmd.api.settings.node_reports import wait_for_reports
+from swarmd.api.settings.spec_defaults import Source
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.image_digests import RESOLVE_IMAGE_ENV
 from swarmd.ctl.client.references import find_registry_auth
@@ -31,6 +33,7 @@ from swarmd.ctl.rollout.options import Options, deployment_options
 from swarmd.ctl.stacks import (
     attempts,
     file_variables,
+    kept_defaults,
     limited,
     linked_paths,
     new_programs,
@@ -189,7 +192,14 @@ async def deploy(
     if not context.attaches_host_processes:
         specs = {key.removeprefix(f"{name}_"): service.spec for key, service in current.items()}
         context = replace(context, deployed=specs)
+    source = Source.DEPLOY if sources.as_compose else Source.STACK_DEPLOY
+    kept = spec_defaults.kept_by(service.spec for service in current.values())
+    if not current:
+        kept = await kept_defaults.choose(control, name, source, is_cluster=len(members) > 1)
+    context = replace(context, source=source, kept=kept)
     desired = await asyncio.to_thread(_read_stack, name, sources, context)
+    if not current and (other := await kept_defaults.adopt_data_owner(control, kept, desired)):
+        desired = await asyncio.to_thread(_read_stack, name, sources, replace(context, kept=other))
     if not control.settings.hosts:
         linked_paths.label_services(desired, sources.project)
     _warn(*desired.notices, *excluded_node_warnings(desired, members, networks))

@@ -20,8 +20,8 @@ def is_isolated(task: api.Task) -> bool:
         return False
     if (isolate := options.of_task(task).isolate) is not None:
         return isolate
-    # A stack attaches its default network implicitly. Programs that were converted from
-    # supervisord or systemd publish no ports, and must stay reachable on the host's addresses.
+    # Stacks of 0.8.0 and of Docker's clients do not set the option, and their default network is
+    # open.
     stack = task.service_annotations.labels.get(labels.STACK)
     return not stack or any(
         attachment.network.spec.annotations.name != f"{stack}_default"

@@ -352,7 +352,7 @@ def pin_message(tx: ReadTx, task: api.Task, node_id: str, reason: str = "", caus
     if replica := replica_data.used_by(task):
         replica = data_records.resolve(tx, replica) if options.of_task(task).data_from else replica
         return TaskCondition.PINNED.text(data_homes.describe_wait(tx, replica, hostname, reason))
-    flag = "--label-rm swarmd.pin"
+    flag = "--no-pin"
     if service is not None and not has_pins(service):
         flag = f"--constraint-rm '{tasks.node_constraint(service.spec.task)}'"
     command = f"swarmctl service update {flag} {task.service_annotations.name}"

@@ -212,6 +212,7 @@ OPTIONS: Final[Mapping[str, Rule]] = {
 LABELS: Final[Mapping[str, Rule]] = {
     labels.STACK: rules.check_stack_label,
     labels.STACK_IMAGE: allow,
+    labels.KEPT_DEFAULTS: allow,  # a deployer's spec has its own user, and the others only restrict
     labels.STOPPED: allow,
     labels.STARTED_BY: allow,  # it prevents mistakes, and grants nothing
     labels.ENV_FILE_NAMES: allow,

@@ -106,6 +106,7 @@ class DataApi(DataServicer):
             try:
                 size = await self._client.call(directory.node_id, request)
                 directory.bytes, directory.path, directory.error = size.bytes, size.path, ""
+                directory.owner = size.owner
                 directory.stamp.used_at = directory.stamp.used_at or size.stamp.used_at
             except SwarmError as error:
                 directory.error = "missing" if isinstance(error, NotFoundError) else str(error)

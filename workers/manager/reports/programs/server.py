@@ -23,6 +23,7 @@ from swarmd.common.concurrency import iter_cooperatively
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, UnknownNameError
 from swarmd.rpc.sockets import user_name
 from swarmd.store import Store, by
+from swarmd.system import time_zone
 from swarmd.system.service_managers.endpoint_variables import is_endpoint
 from workers.manager.control.access.permissions import Permissions, stack_of
 from workers.manager.relays.log_tails import SubscribeLogs
@@ -65,6 +66,7 @@ class ProgramsApi(ProgramsServicer):
             node_id=node.id,
             hostname=node.description.hostname,
             user=user_name(os.getuid()),
+            time_zone=time_zone.read(),
         )
 
     async def GetStartedProgram(

@@ -12,8 +12,9 @@ import click
 from swarmd import api
 from swarmd.api.networking import domains
 from swarmd.api.releases.artifact_sources import normalize_inner_directory
-from swarmd.api.replicas import overlap
+from swarmd.api.replicas import overlap, traits
 from swarmd.api.runtime import confinement, images, replica_data, security_options
+from swarmd.api.settings import spec_defaults
 from swarmd.api.settings.options import OPTIONS, PREFIX, InvalidOptionError, of_service, set_option
 from swarmd.ctl import release_links
 from swarmd.ctl.commands.service.flags.list_flags import (
@@ -97,7 +98,7 @@ def merge(spec: api.ServiceSpec, flags: Flags) -> None:
     old = api.ServiceSpec(annotations=spec.annotations, task=spec.task)
     domain_port = domains.named_port(spec) if of_service(spec).domains else None
     domains.unmark(spec)
-    could_overlap = overlap.suits_start_first(spec)
+    could_overlap = spec_defaults.starts_first(spec)
     configured = {field.name for field, _ in spec.ListFields()}
     if flags.get("force"):
         spec.task.force_update += 1
@@ -127,8 +128,9 @@ def merge(spec: api.ServiceSpec, flags: Flags) -> None:
         _keep_domain_port(spec, domain_port)
     domains.mark(spec)
     replica_data.mark(spec)
-    can_overlap = overlap.suits_start_first(spec)
-    if can_overlap != could_overlap and of_service(spec).domains:
+    can_overlap = spec_defaults.starts_first(spec)
+    is_unsafe = not overlap.allows(overlap.Occasion.BY_DEFAULT, traits.of_spec(spec))
+    if can_overlap != could_overlap and (of_service(spec).domains or is_unsafe):
         for kind in _UPDATE_KINDS:
             if f"{kind}_order" not in flags and not (can_overlap and kind in configured):
                 overlap.set_order(spec, kind, starts_first=can_overlap)

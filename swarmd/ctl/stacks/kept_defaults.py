@@ -1,0 +1,68 @@
+"""Find the defaults that a stack keeps, or choose those of a new one."""
+
+import contextlib
+import os
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from swarmd import api
+from swarmd.api.protos.access_pb2 import GetIdentityRequest
+from swarmd.api.protos.data_pb2 import ListDataRequest
+from swarmd.api.protos.programs_pb2 import GetTargetsRequest, GetTargetsResponse
+from swarmd.api.runtime import replica_data
+from swarmd.api.settings import options, spec_defaults
+from swarmd.api.settings.spec_defaults import TIME_ZONE, USER, Kept, Source
+from swarmd.ctl.client.connection import Control
+from swarmd.ctl.compose.stack import Stack
+from swarmd.ctl.stacks import limited
+from swarmd.rpc.lists import if_supported
+from swarmd.rpc.local_socket import invoking_user
+from swarmd.rpc.sockets import user_name
+
+
+async def choose(control: Control, stack: str, source: Source, *, is_cluster: bool) -> Kept:
+    """Return the defaults of a new stack."""
+    request = control.programs.GetTargets(GetTargetsRequest())
+    server = await if_supported(request) or GetTargetsResponse()
+    values = {TIME_ZONE.name: server.time_zone} if server.time_zone else {}
+    if (held := await limited.find_grants(control, stack)) is not None:
+        users = {name for grant in held for name in grant.run_as}
+    elif server.user != "root":
+        users = {""}  # such a node runs everything as its own user
+    elif is_cluster:
+        users = set()  # one server's account may be another person's on the next
+    elif control.settings.hosts:
+        users = {(await control.access.GetIdentity(GetIdentityRequest())).user}
+    else:
+        users = {invoking_user()}
+    return spec_defaults.new_kept(source, values | _as_default(users))
+
+
+async def adopt_data_owner(control: Control, kept: Kept | None, stack: Stack) -> Kept | None:
+    """Return other defaults if the new stack's services have data that belongs to another user."""
+    specs = [spec for name, spec in stack.services.items() if USER in stack.defaulted[name]]
+    if not kept:
+        return None
+    owners = set() if control.settings.hosts else set(_find_state_owners(specs))
+    if names := {name for spec in specs for name in replica_data.directories_of(spec)}:
+        directories = (await control.data.ListData(ListDataRequest())).directories
+        owners.update(item.owner for item in directories if item.owner and item.replica in names)
+    others = {name: value for name, value in kept.items() if name != USER.name}
+    return others | _as_default(owners) if owners - {kept.get(USER.name) or "root"} else None
+
+
+def _as_default(users: set[str]) -> dict[str, str]:
+    """Return no default unless there is one candidate. Root needs no name in a spec."""
+    if len(users) != 1:
+        return {}
+    (user,) = users
+    return {USER.name: "" if user == "root" else user.removeprefix("UID ")}
+
+
+def _find_state_owners(specs: Iterable[api.ServiceSpec]) -> Iterator[str]:
+    for spec in specs:
+        for name in options.of_service(spec).state_directory:
+            with contextlib.suppress(OSError):
+                path = Path("/var/lib", name)
+                if not os.access(path, os.R_OK) or any(path.iterdir()):
+                    yield user_name(path.stat().st_uid)
