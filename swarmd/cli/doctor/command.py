@@ -10,7 +10,7 @@ import click
 import psutil
 
 from swarmd.cli import preflight
-from swarmd.cli.doctor import disk, files, host, network, proxy, rules, subnets
+from swarmd.cli.doctor import disk, files, host, network, proxy, rules, stacks, subnets
 from swarmd.cli.doctor.findings import Finding, Severity, error, skipped
 from swarmd.cli.join_settings import with_join_settings
 from swarmd.cli.last_options import last_options
@@ -37,6 +37,7 @@ _CHECKS: Final[dict[str, Callable[[NodeConfig], Iterable[Finding]]]] = {
     "boot": host.check_boot,
     "files": files.check_files,
     "managers": network.check_managers,
+    "stacks": stacks.check_stacks,
 }
 _COLORS: Final = {Severity.OK: "green", Severity.WARNING: "yellow", Severity.ERROR: "red"}
 
@@ -50,8 +51,8 @@ def doctor(config: Path | None, state_dir: Path, as_json: bool) -> None:
 
     Lists the node's problems. Checks the configuration file, required programs, cgroups, ports,
     HTTPS proxy, nftables rules, firewall, subnets, disk, clock, certificate, start at boot, the
-    files that swarmd has installed, and the connection to the managers. The node does not need to
-    be running, and nothing is changed.
+    files that swarmd has installed, the connection to the managers, and the defaults that stacks
+    keep. The node does not need to be running, and nothing is changed.
 
     Exit status: 1 if any check reports an error, otherwise 0.
     """
@@ -86,7 +87,7 @@ def _run_checks(state_dir: StateDir, config_file: Path | None) -> Iterator[tuple
         try:
             for finding in check(config):
                 yield name, finding
-        except (SwarmError, OSError, psutil.Error) as cause:
+        except (SwarmError, OSError, psutil.Error, click.ClickException) as cause:
             yield name, skipped(f"cannot run this check: {cause}")
 
 

@@ -1,0 +1,60 @@
+"""Find the stacks that keep the unsafe defaults with which they were created."""
+
+import asyncio
+import os
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+
+from swarmd import api
+from swarmd.api import labels, supervisor_programs
+from swarmd.api.settings import spec_defaults
+from swarmd.api.settings.spec_defaults import TIME_ZONE, USER, Source
+from swarmd.cli.doctor.findings import Finding, ok, skipped, warning
+from swarmd.cli.node_report import NodeReport
+from swarmd.config import NodeConfig
+from swarmd.ctl.client.connection import connect, reporting_call_errors
+from swarmd.ctl.client.resolve import list_labelled
+from swarmd.ctl.settings import Settings
+from swarmd.state.state_dir import StateDir
+from swarmd.system import time_zone
+from swarmd.system.service_managers.endpoint_variables import is_endpoint
+
+
+def check_stacks(config: NodeConfig) -> Iterator[Finding]:
+    """Name each setting that a stack lacks, with the line that adds it."""
+    report = NodeReport.read(StateDir(config.state_dir))
+    if not report.alive or report.facts.get("role") != "manager":
+        yield skipped("this needs a running manager")
+        return
+    with reporting_call_errors():
+        services = asyncio.run(_list_services(config))
+    zone = time_zone.read()
+    server = {
+        USER.name: "" if config.state_dir.stat().st_uid else "NAME",
+        TIME_ZONE.name: "" if zone == "UTC" else zone,
+    }
+    findings = list(describe((service.spec for service in services), server))
+    yield from findings or [ok("no stack keeps an unsafe default")]
+
+
+async def _list_services(config: NodeConfig) -> list[api.Service]:
+    async with connect(Settings(os.fspath(config.listen_control_api))) as control:
+        return await list_labelled(control, "service", {labels.STACK: ""})
+
+
+def describe(specs: Iterable[api.ServiceSpec], server: Mapping[str, str]) -> Iterator[Finding]:
+    """Yield a warning for each stack and setting. An empty value in `server` needs no change."""
+    lacking = defaultdict(list)
+    for spec in specs:
+        is_program = supervisor_programs.identify(spec.annotations) is not None
+        if is_program or is_endpoint(spec.task.container.env) or spec_defaults.kept_by([spec]):
+            continue
+        stack = spec.annotations.labels[labels.STACK]
+        for row in spec_defaults.find_unset(spec, Source.DEPLOY):
+            if row.risk and (value := row.value or server[row.setting.name]):
+                line = f"{row.setting.name}: {value}"
+                line = line if row.setting is USER else f"x-swarmd: {{{line}}}"
+                name = spec.annotations.name.removeprefix(f"{stack}_")
+                lacking[stack, row.risk, line].append(name)
+    for (stack, risk, line), names in sorted(lacking.items()):
+        yield warning(f"{stack}: {risk}", f"add `{line}` to {', '.join(sorted(names))}, and deploy")
