@@ -148,7 +148,7 @@ def _fields(fields: validators.Fields) -> Schema:
     return {
         "type": types,
         "properties": {key: _translate(value) for key, value in fields.known.items()} | ignored,
-        "patternProperties": {"^x-(?!swarmd$)": {}},
+        "patternProperties": {"^x-(?!swarmd(-defaults)?$)": {}},
         "additionalProperties": False,
         **({"required": list(fields.required)} if fields.required else {}),
     }

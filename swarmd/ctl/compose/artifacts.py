@@ -16,12 +16,8 @@ from swarmd.errors import InvalidArgumentError
 
 def is_set(service: Mapping[str, Any]) -> bool:
     """Return whether the service has an artifact, as an option or as a label."""
-    label = options.OPTIONS["artifact"].label
-    return bool(
-        (service.get(service_options.KEY) or {}).get("artifact")
-        or service.get("labels", {}).get(label)
-        or service.get("deploy", {}).get("labels", {}).get(label)
-    )
+    found = service_options.find_options(service)
+    return any(name == "artifact" and mapping[key] for name, mapping, key in found)
 
 
 def with_absolute_path(text: str, context: LoadContext) -> str:

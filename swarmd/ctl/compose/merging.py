@@ -28,7 +28,7 @@ def merge(base: Any, override: Any, key: str = "") -> Any:
         merged = {
             name: merge(base[name], override[name], name) for name in base if name in override
         }
-        if key == service_options.KEY:
+        if key in (service_options.KEY, service_options.DEFAULTS_KEY):
             merged |= service_options.merge_mappings(base, override)
         return {**base, **override, **merged}
     if not (isinstance(base, list) and isinstance(override, list)) or key in _REPLACED_LISTS:
@@ -59,10 +59,12 @@ def drop_emptied_options(value: dict[str, Any], replaced: list[KeyPath]) -> None
         match key_path:
             case ("services", name, service_options.KEY, option, _):
                 extension = value["services"][name][service_options.KEY]
-                if extension.get(option) == "":
-                    del extension[option]
+            case (service_options.DEFAULTS_KEY, option, _):
+                extension = value[service_options.DEFAULTS_KEY]
             case _:
-                pass
+                continue
+        if extension.get(str(option)) == "":
+            del extension[str(option)]
 
 
 def _changes_driver(base: dict[str, Any], override: dict[str, Any]) -> bool:

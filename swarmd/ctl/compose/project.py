@@ -10,7 +10,7 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api.networks import NODES
 from swarmd.api.settings.spec_defaults import Kept, Source
-from swarmd.ctl.compose import env_file, variables, yaml_reader
+from swarmd.ctl.compose import defaults, env_file, variables, yaml_reader
 from swarmd.ctl.compose.dotenv import add_dotenv_hint, dotenv_hint
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.merging import discard, drop_emptied_options, merge
@@ -159,7 +159,13 @@ def load_documents(
     hints = filter(None, [] if context.as_compose else [dotenv_hint(context, diagnostics.unset)])
     notices = (*_format_warnings(diagnostics), *hints)
     env_files = tuple(dict.fromkeys(diagnostics.env_files))
-    return Project(merged, sources, notices, unset, context.environment, env_files)
+    project = Project(merged, sources, notices, unset, context.environment, env_files)
+    try:
+        if interpolate:
+            defaults.apply(merged)
+    except ComposeError as error:
+        raise project.locate(error) from error
+    return project
 
 
 def _load_document(

@@ -372,6 +372,7 @@ FILE: Final = Fields(
         "volumes": _section(_NAMED_VOLUME),
         "secrets": _section(_SECRET),
         "configs": _section(_CONFIG_WITH_CONTENT),
+        service_options.DEFAULTS_KEY: service_options.SCHEMA,
     },
     ignored=frozenset({"models"}),
     unsupported={

@@ -1,6 +1,6 @@
 """Service options in Compose files: the `x-swarmd` key and `swarmd.*` labels."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -15,6 +15,7 @@ from swarmd.ctl.compose.yaml_reader import Octal
 from swarmd.errors import InvalidArgumentError
 
 KEY: Final = "x-swarmd"
+DEFAULTS_KEY: Final = "x-swarmd-defaults"
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +58,15 @@ class Labels(Pairs):
 SCHEMA: Final = Fields(
     {name: OptionValue(option) for name, option in options.OPTIONS.items()}, nullable=True
 )
+
+
+def find_options(service: Mapping[str, Any]) -> Iterator[tuple[str, dict[str, str], str]]:
+    """Yield the name of each option that a service sets, with the mapping and key that set it."""
+    for name in list(service.get(KEY, {})):
+        yield name, service[KEY], name
+    for mapping in (service.get("labels", {}), service.get("deploy", {}).get("labels", {})):
+        for label in [label for label in mapping if label in options.BY_LABEL]:
+            yield options.BY_LABEL[label].name, mapping, label
 
 
 def merge_mappings(base: Mapping[str, str], override: Mapping[str, str]) -> dict[str, str]:

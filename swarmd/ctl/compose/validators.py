@@ -23,6 +23,7 @@ from swarmd.ctl.values import parse_bytes
 
 INT64_MAX: Final = (1 << 63) - 1
 _MAX_LISTED_KEYS: Final = 12
+_DEFAULTS_KEY: Final = "x-swarmd-defaults"
 _GO_DECIMAL_EXPONENTS: Final = range(-4, 6)
 """The exponents for which Go formats a float without scientific notation."""
 _BOOLEANS: Final = dict.fromkeys(("y", "yes", "true", "on"), True) | dict.fromkeys(
@@ -379,8 +380,8 @@ class Fields:
                 diagnostics.ignored.setdefault(key, []).append(key_path)
             elif not key.startswith("x-"):
                 raise self._unknown_key_error(key, key_path)
-            elif key_path and key.lower() == "x-swarmd":  # at the top level, it may hold an anchor
-                raise ComposeError("x-swarmd must be directly under a service", (*key_path, key))
+            else:
+                _check_extension(key, key_path)
         if missing := [key for key in self.required if key not in result]:
             raise ComposeError(f"{missing[0]} is missing", key_path)
         return result
@@ -398,6 +399,14 @@ class Fields:
         if not matches and len(self.known) <= _MAX_LISTED_KEYS:
             hint = f"valid keys: {', '.join(self.known)}"
         return ComposeError(f"unknown key {excerpt(key)!r}{hint and '; '}{hint}", key_path)
+
+
+def _check_extension(key: str, key_path: KeyPath) -> None:
+    """Refuse one of swarmd's own keys in a place or spelling that would have no effect."""
+    if key_path and key.lower() == "x-swarmd":  # at the top level, it may hold an anchor
+        raise ComposeError("x-swarmd must be directly under a service", (*key_path, key))
+    if difflib.get_close_matches(key.lower(), [_DEFAULTS_KEY], cutoff=0.9):
+        raise ComposeError(f"write {_DEFAULTS_KEY}, at the top level of the file", (*key_path, key))
 
 
 @dataclass(frozen=True, slots=True)
