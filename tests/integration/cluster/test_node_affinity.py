@@ -96,7 +96,7 @@ def test_pinned_replica_waits_for_its_node_and_resumes(manager, worker, tmp_path
     assert "down" in ctl(manager, "node", "ls").lower()
     message = "pinned to two (down: node was shut down)"
     wait(lambda: message in ctl(manager, "service", "ps", "db"), "the explanation")
-    assert "--label-rm swarmd.pin db" in ctl(manager, "explain", "db")
+    assert "--no-pin db" in ctl(manager, "explain", "db")
 
     worker.start()
     (pid,) = manager.wait_running(db, 1, exclude=before).values()

@@ -116,7 +116,7 @@ async def test_pinned_replica_waits_until_it_is_released(plane, outage):
     await plane.wait(15)
     (task,) = plane.desired(db)
     assert task.status.err.startswith("pinned to a (d")
-    assert task.status.err.endswith("swarmctl service update --label-rm swarmd.pin db")
+    assert task.status.err.endswith("swarmctl service update --no-pin db")
     view = explain_api.Snapshot.capture(plane.store.view())
     assert (
         explain_api.explain_service(view, plane.tasks(db), 10).waiting[0].reason == task.status.err

@@ -221,7 +221,7 @@ def test_long_ports_without_a_protocol_can_be_merged():
         ("image: host, networks: [a]", "networks: {a: {}}", "cannot join a Docker Engine network"),
         (
             "image: host, networks: [a]",
-            "networks: {a: {name: none}}",
+            "networks: {a: {name: bridge}}",
             "always has the host's network",
         ),
         ("networks: {a: {aliases: [b]}}", "networks: {a: {name: host}}", "a.aliases: ignored"),

@@ -32,7 +32,7 @@ def test_explicit_default_network_is_kept_without_a_hint():
     "settings",
     [
         "image: nginx, network_mode: host",
-        "image: host, network_mode: none",
+        "image: nginx, network_mode: none",
         "image: host, network_mode: host, networks: [default]",
     ],
 )

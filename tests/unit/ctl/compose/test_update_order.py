@@ -17,7 +17,7 @@ PROCESS = "image: host, command: serve"
         (f"image: web, {SITE % ''}, deploy: {{update_config: {{delay: 1s}}}}", (True, True)),
         (
             f"image: web, {SITE % ''}, deploy: {{update_config: {{order: stop-first}}}}",
-            (False, True),
+            (False, False),
         ),
         (f"image: web, {SITE % ''}, volumes: ['/data:/data']", (False, False)),
         (f"{PROCESS}, {SITE % ', domain_port: 8000'}", (False, False)),

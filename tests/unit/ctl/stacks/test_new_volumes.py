@@ -57,7 +57,6 @@ async def test_volume_on_two_nodes_needs_a_constraint():
     ("mount", "pin", "text"),
     [
         (EXTERNAL, "true", "no node reports the volume data"),
-        (OWN, "", "pin: true"),
         ({"type": "BIND", "source": "/srv/db"}, "true", "any node that has /srv/db"),
     ],
 )

@@ -221,7 +221,7 @@ async def test_global_task_explains_that_it_waits_for_its_node(cluster):
 @pytest.mark.parametrize(
     ("fields", "flags"),
     [
-        ({"labels": {"swarmd.pin": "true"}}, "--label-rm swarmd.pin"),
+        ({"labels": {"swarmd.pin": "true"}}, "--no-pin"),
         ({"placement": {"constraints": ["node.id==a"]}}, "--constraint-rm 'node.id==a'"),
     ],
 )
