@@ -94,6 +94,8 @@ TIME_ZONE: Final = _option("schedule_timezone")
 KEEP_VOLUMES: Final = _option("keep_volumes")
 UPDATE_ORDER: Final = _order("update")
 ROLLBACK_ORDER: Final = _order("rollback")
+_UNBUFFERED: Final = _variable(UNBUFFERED)
+_IS_UNBUFFERED: Final = f"{UNBUFFERED}=1"
 
 
 def _is_on_host_network(spec: Spec) -> bool:
@@ -192,8 +194,8 @@ TABLE: Final = (
         Source.DEPLOY,
     ),
     Default(
-        _variable(UNBUFFERED),
-        f"{UNBUFFERED}=1",
+        _UNBUFFERED,
+        _IS_UNBUFFERED,
         "`1`, so that no output of Python is delayed or lost",
         lambda _: True,
         Source.OWN,
@@ -259,9 +261,16 @@ def kept_by(stack: Iterable[Spec]) -> Kept | None:
 
 
 def keep_volumes(spec: Spec, stored: Spec) -> None:
-    """Keep a client that lacks this default from taking a container's data away."""
+    """Keep a client that lacks a default from deleting volumes, or replacing tasks for it."""
     if KEEP_VOLUMES.read(stored) == "true" and not KEEP_VOLUMES.read(spec):
         KEEP_VOLUMES.write(spec, "true")
+    is_other_client = kept_by([stored]) and not kept_by([spec])
+    if (
+        is_other_client
+        and _UNBUFFERED.read(stored) == _IS_UNBUFFERED
+        and not _UNBUFFERED.read(spec)
+    ):
+        _UNBUFFERED.write(spec, _IS_UNBUFFERED)
 
 
 def apply_kept(spec: Spec, kept: Kept | None) -> list[Default]:

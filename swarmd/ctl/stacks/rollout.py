@@ -46,15 +46,17 @@ async def run(
     members: Sequence[api.Node],
 ) -> int:
     """Complete the request with the stack's specs, follow it and return the exit status."""
+    changed: set[str] = set()
 
     async def add_specs(request: StartDeploymentRequest) -> None:
         attempts.remember(control.settings, desired.name, request.id)
         specs = await prepare(control, desired, settings, options.report)
         existing = await list_stack_objects(control, "service", desired.name)
         options.differences.update(await list_differences(control, desired, specs, existing))
+        added = {name: spec for name, spec in specs.items() if name not in existing}
+        changed.update(added, options.differences)
         if options.is_daily:
-            added = [spec for name, spec in specs.items() if name not in existing]
-            options.differences.update(await new_programs.describe(control, added))
+            options.differences.update(await new_programs.describe(control, [*added.values()]))
         request.ClearField("specs")
         request.specs.extend(specs.values())
         await _print_deploy_warnings(control, desired, members)
@@ -69,7 +71,7 @@ async def run(
     status = await run_deployment(control, request, options, deploy_from_client, add_specs)
     if not (status or options.detach):
         if not options.quiet:
-            await _show_unpublished_ports(control, desired, options.differences)
+            await _show_unpublished_ports(control, desired, changed)
         await show_urls(
             control, desired.services.values(), options.timeout_seconds, quiet=options.quiet
         )

@@ -1,5 +1,6 @@
 """A host process that listens on all addresses is reachable only at its port's bind address."""
 
+import itertools
 import os
 import shutil
 import signal
@@ -105,6 +106,38 @@ def test_loopback_port_is_closed_to_other_machines(cluster, published, target, p
         for address in (NODE, NODE_IPV6):
             assert not probe(cluster.outsider, address, port, protocol)
     assert probe(cluster.outsider, NODE, actual, "tcp" if protocol == "udp" else "udp")
+
+
+def test_chosen_port_is_open_only_through_the_published_port(cluster):
+    serve(cluster, 85, "--publish=9005:85", "--auto-port")
+    for address in (NODE, NODE_IPV6):
+        wait(lambda address=address: probe(cluster.outsider, address, 9005), "the mesh")
+        assert not probe(cluster.outsider, address, probe(cluster.outsider, address, 9005))
+
+
+@pytest.mark.parametrize(
+    ("port", "keys", "state"), [(6379, "", "closed"), (6380, "network_mode: host", "open")]
+)
+def test_unpublished_listener_of_a_stack_is_named(cluster, tmp_path, port, keys, state):
+    node = cluster.nodes[0]
+    (tmp_path / "server.py").write_text(SERVER)
+    (tmp_path / "compose.yml").write_text(f"""
+        services:
+          cache:
+            image: host
+            user: root
+            command: {sys.executable} -S {tmp_path}/server.py {port}
+            deploy: {{placement: {{constraints: [node.id=={node.id}]}}}}
+            x-swarmd: {{health_tcp: {port}}}
+            {keys}
+    """)
+    result = node.ctl("stack", "deploy", "-c", f"{tmp_path}/compose.yml", state)
+    assert result.returncode == 0, result.stderr
+    for output in (result.stderr, node.swarmd("status", f"{state}_cache").stdout):
+        text = f"{port}, {port}/udp (not published, {state} to other machines)"
+        assert text in " ".join(output.split())
+    for address, protocol in itertools.product((NODE, NODE_IPV6), ("tcp", "udp")):
+        assert bool(probe(cluster.outsider, address, port, protocol)) == (state == "open")
 
 
 def test_other_publication_of_the_same_target_stays_open(cluster):

@@ -111,7 +111,7 @@ def test_host_mode_port_and_exempt_service_are_open(cluster, port, flag):
     assert connects(cluster.outsider, cluster.nodes[1].host.address, port)
 
 
-def test_default_network_of_a_stack_is_isolated_only_on_request(cluster):
+def test_default_network_of_an_older_stack_is_isolated_only_on_request(cluster):
     cluster.ctl("network", "create", "shop_default")
     flags = ("--network=shop_default", "--label=com.docker.stack.namespace=shop")
     cluster.serve("shop_web", 1, 93, *flags)

@@ -37,8 +37,8 @@ version: "3.9"
 services:
   web: {image: busybox, command: sleep 1000, stop_grace_period: 0s}
   idle: {image: busybox, deploy: {replicas: 0, placement: {constraints: [node.labels.a==b]}}}
-  process: {image: host, command: sleep 1000, ports: ["7000:7000"]}
-  attached: {image: host, command: sleep 1000, networks: [native, default]}
+  process: {image: host, user: root, command: sleep 1000, ports: ["7000:7000"]}
+  attached: {image: host, user: root, command: sleep 1000, networks: [native, default]}
 networks:
   native: {driver_opts: {swarmd.carrier: nodes, unknown: "1"}}
 """
