@@ -20,10 +20,7 @@ services:
     stop_grace_period: 35s        # gunicorn gives open requests 30 seconds
     x-swarmd:
       health_http: /up            # swarmd sends the request, so the image needs no curl
-    deploy:
-      replicas: 2
-      update_config: {order: start-first}       # stop the old container once the new one is healthy
-      rollback_config: {order: start-first}
+    deploy: {replicas: 2}
 
   redis:                          # publishes no port, so only this stack can connect
     <<: *container
@@ -35,9 +32,7 @@ services:
       - exec redis-server --appendonly yes --requirepass "$$(cat /run/secrets/redis-password)"
     volumes: [data:/data]
     stop_grace_period: 1m         # time to save the data
-    x-swarmd:
-      health_tcp: 6379
-      pin: true                   # never start on another server, with an empty volume
+    x-swarmd: {health_tcp: 6379}
 
 volumes:
   data:

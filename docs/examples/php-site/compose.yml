@@ -1,5 +1,4 @@
-# Settings that the services below share. `<<: *name` includes them.
-x-options: &options
+x-swarmd-defaults:                # options for every service
   sandbox: true                   # a read-only system, with a private /tmp
   private_network: true           # only this stack can connect, by service name
   secret_env: {DB_PASSWORD: db-password}
@@ -15,7 +14,6 @@ services:
       start_period: 10m           # time to recover after a power cut
     stop_grace_period: 2m
     x-swarmd:
-      <<: *options
       artifact: ./mariadb
       data_directory: true        # outlives updates and reboots
 
@@ -27,9 +25,7 @@ services:
     healthcheck: {interval: 5s, timeout: 5s}
     deploy:
       update_config: {order: start-first}   # the old release serves until the new one is healthy
-      rollback_config: {order: start-first}
     x-swarmd:
-      <<: *options
       artifact: ./app
       artifact_setup: ln -sT /tmp/data/uploads public/uploads
       data_name: files            # uploads and sessions

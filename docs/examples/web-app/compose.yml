@@ -1,10 +1,9 @@
-# Settings that the services below share. `<<: *name` includes them.
-x-options: &options
+x-swarmd-defaults:                # options for every service
   sandbox: true                   # a read-only system, without other services' files
   private_network: true           # only this stack can connect, by service name
   secret_env: {PGPASSWORD: db-password}
 
-x-client: &client
+x-client: &client                 # `<<: *client` includes these settings
   image: host                     # run directly on the server, without a container
   user: shop
   environment: &database {PGHOST: db, PGUSER: shop, PGDATABASE: shop, PGCONNECT_TIMEOUT: "3"}
@@ -25,7 +24,6 @@ services:
     stop_signal: SIGINT           # after SIGTERM, PostgreSQL would wait for its clients
     stop_grace_period: 2m
     x-swarmd:
-      <<: *options
       artifact: ./postgres
       data_directory: true        # outlives updates and reboots
 
@@ -35,7 +33,6 @@ services:
     depends_on: {db: {condition: service_healthy}}
     deploy: *job
     x-swarmd:
-      <<: *options
       artifact: ./app             # uploaded at each deployment
       skip_on_rollback: true      # the older code does not know the newer schema
 
@@ -47,7 +44,6 @@ services:
     stop_grace_period: 35s        # gunicorn gives open requests 30 seconds
     deploy: {replicas: 2}
     x-swarmd:
-      <<: *options
       artifact: ./app
       domains: [shop.localhost]   # served over HTTPS
       health_http: /up
@@ -63,10 +59,9 @@ services:
     depends_on: {db: {condition: service_healthy}}
     deploy: *job
     x-swarmd:
-      <<: *options
       artifact: ./backup
       secret_env_file: restic
-      schedule: 0 3 * * *         # at 03:00 UTC
+      schedule: 0 3 * * *         # at 03:00 in the server's time zone
       schedule_timeout: 6h        # a run that hangs would block the later ones
 
 # These are created on the server, so their values are not in the repository or in CI's settings.

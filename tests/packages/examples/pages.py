@@ -99,6 +99,8 @@ class TestShop:
         _, minimal = GUIDE["Describe your programs"]
         (job, _), (secret, variable, _) = GUIDE["Schedule a job"], GUIDE["Use secrets"]
         stack = yaml.safe_load((ROOT / "docs/examples/one-server/compose.yml").read_text())
+        for service in stack["services"].values():
+            service["x-swarmd"] = stack["x-swarmd-defaults"] | service.get("x-swarmd", {})
         assert contains(stack, yaml.safe_load(minimal + secret))
         assert contains(stack["services"]["report"], yaml.safe_load(job))
         assert contains(stack["services"]["web"], yaml.safe_load(variable))
