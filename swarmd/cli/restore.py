@@ -28,6 +28,7 @@ from swarmd.ctl.command_line.warning import warn
 from swarmd.errors import PermissionDeniedError
 from swarmd.node.lock import hold_lock
 from swarmd.rpc.channel import fetch_identity
+from swarmd.rpc.sockets import is_local_address, split_host_port
 from swarmd.security import recovery_key
 from swarmd.security.backup_format import BackupHeader, SecretKind, encode_passphrase
 from swarmd.state.artifact_dirs import ArtifactDirs
@@ -65,7 +66,8 @@ def restore(  # noqa: PLR0917
     """Restore a cluster from a backup, with this host as its only manager.
 
     FILE is a backup created by `swarmctl backup`, or - for standard input. The state directory must
-    not contain a node. The passphrase or recovery key is read from a prompt or from standard input.
+    not contain a node, and the backup's managers must be stopped. The passphrase or recovery key is
+    read from a prompt or from standard input.
 
     Run `swarmd start` afterwards. Workers reconnect to the manager addresses that they know.
     """
@@ -75,7 +77,7 @@ def restore(  # noqa: PLR0917
             _check_unused(directory, force=force)
         plan = _read_backup(file, passphrase_file, _identify_host(directory))
         _print_summary(plan)
-        _warn_about_running_managers(plan)
+        _check_managers(plan, dry_run=dry_run)
         if dry_run:
             _print_uploads(plan, {chunk.digest for chunk in plan.uploads})
         else:
@@ -157,17 +159,27 @@ def _print_uploads(plan: RestorePlan, available: Collection[str]) -> None:
             )
 
 
-def _warn_about_running_managers(plan: RestorePlan) -> None:
-    """Warn about managers from the backup that are still reachable."""
-    addresses = {node.id: node.manager_status.addr for node in plan.takeover.removed}
+def _check_managers(plan: RestorePlan, *, dry_run: bool) -> None:
+    """Refuse while a manager from the backup responds. A dry run only warns."""
     with ThreadPoolExecutor() as pool:
-        identities = pool.map(fetch_identity, addresses.values())
-    for (node_id, address), identity in zip(addresses.items(), identities, strict=True):
-        if identity is not None and identity.node_id == node_id:
-            warn(
-                f"manager {node_id} is still running at {address}, so every task would run"
+        for problem in filter(None, pool.map(_probe_manager, plan.takeover.removed)):
+            if not dry_run:
+                raise click.ClickException(problem)
+            warn(problem)
+
+
+def _probe_manager(node: api.Node) -> str:
+    addresses = [node.manager_status.addr]
+    host, port = split_host_port(addresses[0])
+    if is_local_address(host):  # A single server listens only on loopback.
+        addresses.append(f"127.0.0.1:{port}")
+    for address in dict.fromkeys(addresses):
+        if (identity := fetch_identity(address)) is not None and identity.node_id == node.id:
+            return (
+                f"manager {node.id} is still running at {address}, so every task would run"
                 " twice. Stop the old cluster first with `swarmd stop --tasks` on its hosts"
             )
+    return ""
 
 
 async def _restore(plan: RestorePlan, state_dir: StateDir, *, force: bool) -> None:

@@ -54,7 +54,7 @@ def test_restore_to_full_disk_changes_nothing(
     process = node.run()
     fill(node)
     result = node.ctl("backup", str(tmp_path / "backup"))
-    process.terminate()  # otherwise restore warns that the cluster is still running
+    process.terminate()  # otherwise restore refuses
     process.wait(30)
     (tmp_path / "key").write_text(re.findall(r"SWMBKP-1-\S+", result.stderr)[0])
     args = ["--state-dir", str(disk), "--passphrase-file", str(tmp_path / "key")]
@@ -121,3 +121,22 @@ def test_restore_repeats_no_scheduled_run(node: RealNode, tmp_path: Path) -> Non
     (command,) = re.findall(r"bill: .*`swarmctl (.*)`", output)
     node.ctl(*command.split()).check_returncode()
     assert runs.read_text() == "\n\n"
+
+
+@pytest.mark.parametrize("redirection", ["2>/dev/null", "2>&-"])
+def test_backup_is_refused_if_its_key_would_be_lost(
+    node: RealNode, tmp_path: Path, redirection: str
+) -> None:
+    def back_up(*flags: str) -> subprocess.CompletedProcess[str]:
+        command = [sys.executable, "-m", "swarmd.ctl", "backup", *flags, f"{tmp_path}/backup"]
+        shell = ["sh", "-c", f'"$@" {redirection}', "-", *command]
+        return subprocess.run(
+            shell, env=node.environment, capture_output=True, text=True, check=False
+        )
+
+    node.run()
+    result = back_up()
+    assert (result.returncode, list(tmp_path.iterdir())) == (1, [])
+    assert "--passphrase-file" in result.stdout
+    (tmp_path / "key").write_text("a long passphrase")
+    assert back_up(f"--passphrase-file={tmp_path}/key").returncode == 0

@@ -41,7 +41,7 @@ def test_restored_cluster_runs_and_rolls_back_uploads(tmp_path, mount):
         node.run()
         service = deploy(node, tmp_path)
         deploy(node, tmp_path, "update", "app")
-        assert " 2 uploads," in back_up(node, file, "--include-uploads").stderr
+        assert " 2 uploads," in back_up(node, file).stderr
     content = file.read_bytes()
     with RealNode(state_dir=mount("size=32m") / "state") as node:
         result = restore(node, file)
@@ -64,8 +64,8 @@ def test_restored_cluster_runs_and_rolls_back_uploads(tmp_path, mount):
 def test_omitted_uploads_are_reported(node, tmp_path):
     node.run()
     deploy(node, tmp_path)
-    result = back_up(node, tmp_path / "plain")
-    assert (0, True) == (result.returncode, "omits 1 upload" in result.stderr)
+    result = back_up(node, tmp_path / "plain", "--no-uploads")
+    assert (0, False) == (result.returncode, "upload" in result.stderr.replace(str(tmp_path), ""))
     shutil.rmtree(uploads_of(node))
     assert "lost: deploy the same files again" in node.ctl("upload", "ls").stdout
     result = back_up(node, tmp_path / "lost", "--include-uploads")
@@ -91,7 +91,7 @@ def test_backups_are_compatible_with_release_0_3(tmp_path):
         assert "app" in new.ctl("service", "ls").stdout
 
         deploy(new, tmp_path, "update", "app")
-        back_up(new, tmp_path / "plain")
+        back_up(new, tmp_path / "plain", "--no-uploads")
         assert 0 == restore(old, tmp_path / "plain", "--dry-run").returncode
-        back_up(new, tmp_path / "full", "--include-uploads")
+        back_up(new, tmp_path / "full")
         assert "written by a newer swarmd" in restore(old, tmp_path / "full", "--dry-run").stderr

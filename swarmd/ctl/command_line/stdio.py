@@ -2,13 +2,23 @@
 
 import errno
 import os
+import stat
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final
+from typing import IO, Any, Final
 
 _STREAMS: Final = (("stdin", "r"), ("stdout", "w"), ("stderr", "w"))
 _WRITE_ERRORS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
+
+
+def is_null(stream: IO[Any]) -> bool:
+    """Return whether a standard stream is /dev/null, as a closed one is in `guard_stdio`."""
+    try:
+        info = os.fstat(stream.fileno())
+    except OSError:  # It has no descriptor.
+        return False
+    return stat.S_ISCHR(info.st_mode) and info.st_rdev == os.stat(os.devnull).st_rdev  # noqa: PTH116
 
 
 @contextmanager

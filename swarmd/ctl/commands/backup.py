@@ -19,6 +19,7 @@ from swarmd.common.concurrency import time_limit
 from swarmd.common.text import first_line
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.stdio import is_null
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable
 from swarmd.errors import UnavailableError, UnimplementedError
@@ -37,7 +38,7 @@ from swarmd.system.files.flushing import flush_user_files
 
 _STDOUT: Final = Path("-")
 _IDLE_TIMEOUT_SECONDS: Final = 30.0
-_TOO_OLD: Final = "is too old to back up uploads: upgrade it, or omit --include-uploads"
+_TOO_OLD: Final = "is too old to back up uploads: upgrade it, or pass --no-uploads"
 T = TypeVar("T")
 
 
@@ -45,7 +46,6 @@ T = TypeVar("T")
     cls=SwarmCommand,
     examples="""
     swarmctl backup cluster.backup
-    swarmctl backup --include-uploads cluster.backup
     swarmctl backup --passphrase-file /root/backup.pass --force /mnt/backups/cluster.backup
     swarmctl backup - | ssh backup-host 'cat > cluster.backup'
     """,
@@ -63,7 +63,11 @@ T = TypeVar("T")
     metavar="FILE",
     help="Encrypt with the passphrase on the first line of a file (- for standard input)",
 )
-@click.option("--include-uploads", is_flag=True, help="Include the uploaded artifacts")
+@click.option(
+    "--include-uploads/--no-uploads",
+    default=True,
+    help="Include the uploaded artifacts (the default), or omit them",
+)
 @click.option("--force", is_flag=True, help="Overwrite FILE if it exists")
 @with_control
 async def backup(
@@ -77,17 +81,19 @@ async def backup(
 ) -> int:
     """Back up the cluster to an encrypted file
 
-    The backup contains all objects, including secrets, join tokens and the root CA key. Without a
-    passphrase, it is encrypted with a new recovery key that is displayed only once, on standard
-    error.
+    The backup contains the uploads and all objects, including secrets, join tokens and the root CA
+    key. Without a passphrase, it is encrypted with a new recovery key that is displayed only once,
+    on standard error.
 
-    With --include-uploads, the exit status is 1 if the backup was written without an upload that a
-    service uses, because no reachable manager has it.
+    The exit status is 1 if the backup was written without an upload that a service uses, because no
+    reachable manager has it.
 
     Use - as FILE to write to standard output. To restore a backup, run `swarmd restore`.
     """
     _check_destination(file, force=force)
     kind, secret = _get_secret(passphrase_file, prompt=passphrase)
+    if kind is SecretKind.RECOVERY_KEY:
+        _check_key_is_shown(file)
     source = _Source(control, include_uploads=include_uploads)
     try:
         with _open_atomic(file, force=force) as out:
@@ -154,9 +160,6 @@ class _Source:
 
 def _report_omitted(source: _Source) -> int:
     """Report the uploads that the backup lacks, and return the exit status."""
-    if (needed := source.info.needed.uploads) and not source.include_uploads:
-        uploads = counted(len(needed), "upload")
-        click.echo(f"The backup omits {uploads}: see --include-uploads", err=True)
     for upload in source.omitted:
         warn(
             f"the backup lacks {printable(upload_copies.title(upload))}, which no"
@@ -173,6 +176,15 @@ def _check_destination(file: Path, *, force: bool) -> None:
         raise click.ClickException(f"{file} is a directory: specify a file name")
     elif file.exists() and not force:
         raise click.ClickException(f"{file} already exists: use --force to replace it")
+
+
+def _check_key_is_shown(file: Path) -> None:
+    if is_null(sys.stderr):
+        problem = "standard error is discarded, and the recovery key would be lost with it"
+        message = f"{problem}: use --passphrase-file"
+        if file != _STDOUT:
+            click.echo(f"Error: {message}")  # the only place where anyone can read it
+        raise click.ClickException(message)
 
 
 def _get_secret(file: Any, *, prompt: bool) -> tuple[SecretKind, bytes]:

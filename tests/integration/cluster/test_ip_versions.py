@@ -72,6 +72,24 @@ def test_port_opens_with_a_join_token_and_stays_open():
         assert node.listeners == ["127.0.0.1:4242"]
 
 
+@pytest.mark.parametrize("is_open", [False, True], ids=["same host", "another host"])
+def test_restore_is_refused_while_the_old_manager_responds(tmp_path, is_open):
+    (tmp_path / "key").write_text("a long passphrase")
+    backup = f"--passphrase-file={tmp_path}/key", f"{tmp_path}/backup"
+    with lan() as net, DefaultNode(host := net.host()) as old:
+        subprocess.run(host.enter("sh", "-c", IPV4_ROUTE), check=True)
+        old.run()
+        if is_open:
+            old.ctl("cluster", "join-token", "worker").check_returncode()
+        old.ctl("backup", *backup).check_returncode()
+        with DefaultNode(net.host() if is_open else host) as new:
+            for flags, status in [(["--dry-run"], 0), ([], 1), (["--force"], 1)]:
+                result = new.swarmd("restore", *flags, *backup)
+                assert (result.returncode, "is still running at" in result.stderr) == (status, True)
+            old.kill_all()
+            new.swarmd("restore", *backup).check_returncode()
+
+
 def test_port_that_cannot_open_stays_on_loopback():
     with lan() as net, DefaultNode(net.host()) as node:
         node.run()

@@ -47,6 +47,13 @@ def node():
         yield node
 
 
+@pytest.fixture
+def own_node():
+    with RealNode("--hostname=one") as node:
+        node.run()
+        yield node
+
+
 def deploy(node, directory, flags, version, status=0, **settings):
     (directory / "key.txt").write_text(f"private-key-{version}")
     (directory / "site.txt").write_text(f"site-{version}")
@@ -138,7 +145,8 @@ def test_canary_waits_for_promotion_across_a_manager_restart(node):
     assert ["V=2"] * 4 == versions(node, service_id)
 
 
-def test_history_includes_docker_clients_and_survives_a_restore(node, tmp_path):
+def test_history_includes_docker_clients_and_survives_a_restore(own_node, tmp_path):
+    node = own_node
     ctl(node, f"service create --name api -e V=1 {QUICK} host sleep 1000")
     path = ctl(node, "context").stdout.strip().partition("unix://")[2].strip("'")
     with contextlib.closing(docker.APIClient(f"unix://{path}", version="1.41")) as client:
@@ -156,6 +164,7 @@ def test_history_includes_docker_clients_and_survives_a_restore(node, tmp_path):
     passphrase, backup = tmp_path / "passphrase", tmp_path / "backup"
     passphrase.write_text("correct horse battery staple\n")
     ctl(node, f"backup --passphrase-file {passphrase} {backup}")
+    node.kill_all()
     with RealNode() as other:
         result = other.swarmd("restore", "--passphrase-file", str(passphrase), str(backup))
         assert 0 == result.returncode, result.stderr
