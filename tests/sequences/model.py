@@ -51,7 +51,7 @@ class Service:
     previous: str | None = None
     """The release that a rollback restores, if that is known."""
     has_new_secret: bool = False
-    """Whether its last change was a secret update, which a rollback of the service undoes."""
+    """Whether its last change was a secret update, after which its rollback is not modeled."""
 
 
 @dataclass(frozen=True)

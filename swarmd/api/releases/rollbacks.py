@@ -44,11 +44,14 @@ def choose(
     service: api.Service,
     history: Sequence[Revision],
     as_restored: Callable[[Revision], Revision] | None = None,
+    *,
+    is_deployed: bool = False,
 ) -> Target:
     """Return the newest revision that has not failed, and whose restoration changes something.
 
     A canary returns to the release of the other replicas, and a paused rollback keeps its target.
-    The leader passes `as_restored`, because only it knows which secrets a restoration keeps.
+    The leader passes `as_restored`, because only it knows which secrets a restoration keeps, and
+    whether the last change `is_deployed` from a file.
     """
     name, has_previous = service.spec.annotations.name, service.HasField("previous_spec")
     previous = _previous_revision(service, history)
@@ -63,10 +66,7 @@ def choose(
         if not all(item.failed for item in same[:-1]):
             return Target(service.spec, same[-2].number, is_previous=False)
     good = [item for item in history[:-1] if not item.failed]
-    # Docker's rollback restores the secrets of the previous spec too.
-    restored = (
-        as_restored(item) if as_restored and item is not previous else item for item in good
-    )
+    restored = map(as_restored, good) if as_restored else good
     others = [item for item in restored if not revisions.is_same(item.spec, service.spec)]
     is_at_last_good = bool(good) and not (others and others[-1].number == good[-1].number)
     is_undone = is_at_last_good and history[-1].note.cause in _ROLLBACKS
@@ -76,13 +76,20 @@ def choose(
             f" to go further back, {_advice(name, *(item.number for item in others[-1:]))}"
         )
         return Target(service.spec, good[-1].number, nothing_to_undo=text)
+    is_rotated = is_at_last_good and not revisions.is_same(good[-1].spec, service.spec)
+    if is_rotated and (is_deployed or not others):  # It would undo an earlier release, or nothing.
+        further = f", or {_advice(name, others[-1].number)}" if others else ""
+        raise FailedPreconditionError(
+            f"the last change of {name} only replaced a secret, which a rollback keeps: set the"
+            f" secret's old value again{further}"
+        )
     if not others:
         raise FailedPreconditionError(
             f"service {name} has no earlier revision that worked: {_advice(name)}"
         )
     target = others[-1]
     # Only a restoration can name a local build in a way that older agents understand.
-    is_previous = previous is target and not _builds.is_rebuilt(target.spec, service.spec)
+    is_previous = target == previous and not _builds.is_rebuilt(target.spec, service.spec)
     return Target(service.previous_spec if is_previous else target.spec, target.number, is_previous)
 
 

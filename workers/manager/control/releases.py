@@ -49,8 +49,12 @@ class ReleasesApi(ReleasesServicer):
             revisions=history, problems=_non_empty(problems), warning=_recording_warning(tx)
         )
         response.revisions[-1].failed = verdict.is_bad(tx, service, self._clock.now())
+        operation = tx.deployments.get(history[-1].note.origin.client)
+        is_deployed = operation is not None and operation.action == Deployment.DEPLOY
         try:
-            target = rollbacks.choose(service, history, lambda item: restored[item.number])
+            target = rollbacks.choose(
+                service, history, lambda item: restored[item.number], is_deployed=is_deployed
+            )
         except FailedPreconditionError as error:
             response.rollback.refusal = str(error)
         else:

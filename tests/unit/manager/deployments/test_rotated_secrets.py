@@ -48,7 +48,7 @@ async def compare(plane, rotation, data):
 
 
 @pytest.mark.parametrize("is_removed", [False, True])
-@pytest.mark.parametrize("command", ["stack", "stack --to", "service --to"])
+@pytest.mark.parametrize("command", ["stack", "stack --to", "service", "service --to"])
 async def test_rollback_restores_the_release_with_the_current_secret(
     plane, key, command, is_removed
 ):
@@ -57,6 +57,10 @@ async def test_rollback_restores_the_release_with_the_current_secret(
         await plane.control.RemoveSecret(api.RemoveSecretRequest(secret_id=key.id), client())
     if command == "service --to":
         await plane.restore(1)
+    elif command == "service":
+        target = (await plane.history()).rollback
+        assert not target.is_previous
+        await plane.restore(target.number)
     else:
         rollback = await plane.run(action=Deployment.ROLLBACK, revision=int("--to" in command))
         assert "web keeps secret key.2" in rollback.warnings[0]
@@ -72,6 +76,7 @@ async def test_rollback_of_a_deployed_secret_keeps_the_release(plane, key):
     await plane.run(spec)
     with pytest.raises(FailedPreconditionError, match=r"only changed a secret.*--to 1"):
         await plane.run(action=Deployment.ROLLBACK)
+    assert "`swarmd rollback --to 1 web`" in (await plane.history()).rollback.refusal
     assert (2, "key.2") == live(plane)
     await plane.run(action=Deployment.ROLLBACK, revision=1)
     assert (1, "key.2") == live(plane)
@@ -88,11 +93,22 @@ async def test_rollback_of_a_deployed_secret_fails_without_an_earlier_release(pl
     assert (1, "key.2") == live(plane)
 
 
+async def test_only_dockers_rollback_of_a_service_undoes_a_rotation(plane):
+    await plane.run(with_secret(member("web", 1), await create(plane, "key", b"one")))
+    await rotate(plane)
+    assert "only replaced a secret" in (await plane.history()).rollback.refusal
+    await plane.roll_back()
+    await plane.wait(10)
+    assert live(plane) == (1, "key")
+
+
 async def test_rollback_of_a_failed_rotation_names_the_old_secret(plane, key):
     plane.behaviour = lambda task: (
         State.RUNNING if task.spec.container.secrets[0].secret_id == key.id else State.FAILED
     )
     rotation = await rotate(plane)
+    (secret,) = (await plane.history()).rollback.spec.task.container.secrets
+    assert secret.secret_name == "key"
     rollback = await plane.run(action=Deployment.ROLLBACK)
     assert (2, "key") == live(plane)
     assert "web uses secret key, which is superseded by key.2" in rollback.warnings[0]
