@@ -114,7 +114,7 @@ def _parse_cap(_: click.Context, option: click.Parameter, text: str | None) -> i
     examples="""
     swarmctl role grant viewer --group developers
     swarmctl role grant operator --user anna --stack shop --stack blog
-    swarmctl role grant deployer --user ci --stack shop --run-as shop --private-network
+    swarmctl role grant deployer --user ci --stack shop --run-as shop
     swarmctl role grant deployer --user ci --stack 'pr-*' --run-as preview --max-replicas 20
     """
 )
@@ -128,7 +128,9 @@ def _parse_cap(_: click.Context, option: click.Parameter, text: str | None) -> i
 )
 @_ports_option("--port", "ports", help="Ports that a deployer may publish")
 @click.option(
-    "--private-network", is_flag=True, help="Require a private network for a deployer's tasks"
+    "--private-network/--no-private-network",
+    default=None,
+    help="Require a private network for a deployer's tasks (the default), or allow the node's",
 )
 @_ports_option(
     "--host-port", "host_ports", help="Ports of the node that a private network may reach"
@@ -173,6 +175,7 @@ async def grant(
     stacks: tuple[str, ...],
     run_as: tuple[str, ...],
     ports: list[Grant.PortRange],
+    private_network: bool | None,
     **limit_values: Any,
 ) -> None:
     """Grant a role to a user or group
@@ -192,7 +195,9 @@ async def grant(
         Grant(user=user, group=group, role=level, stack=stack, run_as=run_as, ports=ports)
         for stack in stacks or ("",)
     ]
-    limits = Grant.Limits(**limit_values)
+    if private_network is None:
+        private_network = level == Grant.DEPLOYER
+    limits = Grant.Limits(private_network=private_network, **limit_values)
     if flags := rules.format_limits(limits):
         if level != Grant.DEPLOYER:
             raise click.UsageError(f"{flags.split()[0]} applies only to the deployer role")

@@ -62,7 +62,9 @@ def test_leader_accepts_an_artifact_that_was_supplied_to_a_follower(managers: Ma
     (tmp_path / "code").write_text("shared release\n")
     create = ("service", "create", "--detach", "--replicas=0", f"--artifact={tmp_path}")
     ctl(follower, *create, "--name=staging_web", "host", "true")
-    user = User(follower, "games").grant("deployer", "--stack=shop", "--run-as=www-data")
+    user = User(follower, "games").grant(
+        "deployer", "--stack=shop", "--run-as=www-data", "--no-private-network"
+    )
     confined = ("--sandbox", "--user=www-data", f"--label={labels.STACK}=shop")
     try:
         user.output(*create, "--name=shop_web", *confined, "host", "true")

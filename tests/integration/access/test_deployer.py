@@ -47,7 +47,7 @@ def project():
 
 @pytest.fixture
 def deployer(node, users, project):
-    yield users[0].grant("deployer", "--stack=shop", f"--run-as={RUN_AS}")
+    yield users[0].grant("deployer", "--stack=shop", f"--run-as={RUN_AS}", "--no-private-network")
     for service_id in ctl(node, "service", "ls", "-q").split():
         node.remove_service(service_id)
 
@@ -115,7 +115,9 @@ def test_container_runs_as_the_granted_user_id():
     with docker_daemon() as engine, RealNode(f"--engine-addr={engine.address}") as node:
         open_to_users(node)
         node.run()
-        user = User(node, NAMES[0]).grant("deployer", "--stack=shop", "--run-as=1234")
+        user = User(node, NAMES[0]).grant(
+            "deployer", "--stack=shop", "--run-as=1234", "--no-private-network"
+        )
         create = ("service", "create", "--detach", "--no-resolve-image", "--name=shop_box", IN_SHOP)
         create += ("--user=1234:1234", "--mount=type=volume,source=shop_data,target=/data")
         service_id = user.output(*create, IMAGE, *SLEEP).strip()

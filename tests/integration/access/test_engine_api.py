@@ -124,7 +124,7 @@ def test_viewer_reads_only_its_stack_without_values(users):
 
 
 def test_limited_user_sees_nothing_of_the_node(node, users):
-    user = users[0].grant("deployer", "--run-as=nobody")
+    user = users[0].grant("deployer", "--run-as=nobody", "--no-private-network")
     admin(node, "network", "create", "local-only")
     assert "1\n" == admin(node, "info", "--format={{.Images}}")
     assert "0\n" == docker(user, "info", "--format={{.Images}}")
@@ -163,7 +163,7 @@ def test_operator_scales_and_restarts_without_losing_values(node, users):
 
 
 def test_deployer_deploys_and_removes_its_stack(node, users):
-    user = users[0].grant("deployer", "--stack=blog", "--run-as=nobody")
+    user = users[0].grant("deployer", "--stack=blog", "--run-as=nobody", "--no-private-network")
     stack = STACK.format(name="blog")
     node.clear_log()
     for text in (stack, stack.replace("hello", "goodbye")):

@@ -17,9 +17,9 @@ def test_grant_list_and_revoke(node, users):
     assert "Granted deployer of stack shop to user games" in granted
     output(node, "role", "grant", "viewer", "--group=mail")
     assert [
-        ["USER", "GROUP", "ROLE", "STACK", "RUN", "AS", "PORTS"],
-        ["games", "deployer", "blog", "nobody", "8080,9000-9009"],
-        ["games", "deployer", "shop", "nobody", "8080,9000-9009"],
+        ["USER", "GROUP", "ROLE", "STACK", "RUN", "AS", "PORTS", "LIMITS"],
+        ["games", "deployer", "blog", "nobody", "8080,9000-9009", "--private-network"],
+        ["games", "deployer", "shop", "nobody", "8080,9000-9009", "--private-network"],
         ["mail", "viewer", "*"],
     ] == [line.split() for line in output(node, "role", "ls")]
     assert 3 == len(set(output(node, "role", "ls", "-q")))

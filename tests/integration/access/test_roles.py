@@ -129,7 +129,9 @@ def test_refusals_and_grants_are_in_the_journal_of_the_node(node, users):
 
 def test_removal_is_in_the_journal_of_the_node(node, users):
     deploy(node, "blog", 1)
-    deployer = users[0].grant("deployer", "--stack=blog", "--run-as=www-data")
+    deployer = users[0].grant(
+        "deployer", "--stack=blog", "--run-as=www-data", "--no-private-network"
+    )
     assert "--label com.docker.stack" in refusal(deployer, "network", "create", "blog_back")
     deployer.output("service", "rm", "blog_web")
     wait(lambda: "remove service blog_web" in ctl(node, "explain", "self"), "the journal entry")

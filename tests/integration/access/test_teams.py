@@ -68,7 +68,9 @@ def test_previews_use_shared_objects_within_the_caps(node, users, directory):
     shutil.chown(directory / "uploads", "www-data")
     ctl(node, "secret", "create", "token", str(directory / "token"))
     limits = f"--writable-path {directory}/uploads --secret token --max-memory 64m --max-replicas 3"
-    user = users[0].grant("deployer", "--stack=pr-*", "--run-as=www-data", *limits.split())
+    user = users[0].grant(
+        "deployer", "--stack=pr-*", "--run-as=www-data", "--no-private-network", *limits.split()
+    )
     assert f"deployer of stack pr-* (run as www-data, with {limits})" in user.output("whoami")
     assert limits in ctl(node, "role", "ls")
     listed = json.loads(ctl(node, "role", "ls", "--format=json"))
@@ -93,7 +95,7 @@ def test_previews_use_shared_objects_within_the_caps(node, users, directory):
 
 
 def test_refused_deployment_lists_everything_and_creates_nothing(node, users):
-    user = users[0].grant("deployer", "--stack=blog", "--run-as=www-data", "--private-network")
+    user = users[0].grant("deployer", "--stack=blog", "--run-as=www-data")
     services = {
         "web": {"user": "root", "secrets": ["key", "missing"], "configs": ["site"]},
         "db": {"x-swarmd": {"read_only_path": ["/etc"], "artifact": "http://example.com/app"}},
@@ -111,7 +113,9 @@ def test_refused_deployment_lists_everything_and_creates_nothing(node, users):
 
 
 def test_file_may_keep_an_unchanged_service_of_an_admin(node, users, directory):
-    user = users[0].grant("deployer", "--stack=kept", "--run-as=www-data", "--max-memory=64m")
+    user = users[0].grant(
+        "deployer", "--stack=kept", "--run-as=www-data", "--max-memory=64m", "--no-private-network"
+    )
     (directory / "tool").mkdir()
     (directory / "tool/code").write_text("tool\n")
     root = {"user": "root", "secrets": ["key"], "x-swarmd": {"artifact": f"{directory}/tool"}}
@@ -148,7 +152,7 @@ def test_each_stack_that_supplies_an_artifact_can_deploy_it(users, directory, se
         return stack_file({"web": {"x-swarmd": {"artifact": source}}})
 
     for user, source in zip(users, (path, path, url, url + pin), strict=True):
-        user.grant("deployer", f"--stack={user.name}", "--run-as=www-data")
+        user.grant("deployer", f"--stack={user.name}", "--run-as=www-data", "--no-private-network")
         if user is users[1]:
             assert "already uses it" in deploy(user, user.name, using(f"upload:app{pin}")).stderr
             forged = server.add("other.tar", tar_of({"code": b"other\n"})) + pin

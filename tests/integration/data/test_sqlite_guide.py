@@ -76,7 +76,7 @@ def test_site_serves_all_of_its_data_or_waits(one, shop):
     ctl(one, "cluster", "update", f"--alert-command=cat >> {alerts}")
     open_to_users(one)
     flags = ("--stack=shop", "--run-as=www-data", f"--writable-path={shop.path}/repo")
-    shop.run(shop.commands, User(one, NAMES[0]).grant("deployer", *flags))
+    shop.run(shop.commands, User(one, NAMES[0]).grant("deployer", *flags, "--no-private-network"))
     with RealNode("--hostname=two") as two:
         two.root.chmod(0o711)
         join(two, one)

@@ -180,7 +180,11 @@ def test_deployer_sees_only_its_domains_and_sets_no_include(net: Lan):
             label = f"--label=com.docker.stack.namespace={stack}"
             cluster.create(f"{stack}_web", f"{stack}.internal", label)
         user = User(node, NAMES[0]).grant(
-            "deployer", "--stack=shop", "--domain=shop.internal", "--run-as=nobody"
+            "deployer",
+            "--stack=shop",
+            "--domain=shop.internal",
+            "--run-as=nobody",
+            "--no-private-network",
         )
 
         assert user.output("domain", "ls", "--format={{.Domain}}") == "shop.internal\n"

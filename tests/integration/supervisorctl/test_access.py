@@ -78,7 +78,9 @@ def test_deployer_cannot_change_the_endpoint(site):
     site.deploy()
     path, pid = site.directory / "s.sock", site.call("getPID")
     assert (path.owner(), path.group()) == ("games", "mail")
-    user = User(site.node, "news").grant("deployer", "--stack=supervisor", "--run-as=news")
+    user = User(site.node, "news").grant(
+        "deployer", "--stack=supervisor", "--run-as=news", "--no-private-network"
+    )
     for command in (
         f"stack deploy -c {site.file} supervisor",
         "service update -d --env-add A=b supervisor_endpoint",
