@@ -4,7 +4,6 @@ import fcntl
 import json
 import os
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any, Final, Self
 
 from swarmd.state import mirror
@@ -31,7 +30,7 @@ class NodeReport:
         except (FileNotFoundError, NotADirectoryError, ValueError):
             facts = {}
         is_valid = isinstance(facts, dict) and isinstance(facts.get("pid"), int)
-        if not is_valid or _is_copied(facts, state_dir):
+        if not is_valid or mirror.is_copied(facts, state_dir):
             facts = {}
         alive = is_locked(state_dir)
         if alive and facts and has_exited(int(facts["pid"])):
@@ -148,17 +147,6 @@ class NodeReport:
         if url := self.facts.get("supervisord"):
             return f"the supervisord at {url}"
         return "a terminal or another program"
-
-
-def _is_copied(facts: dict[str, Any], state_dir: StateDir) -> bool:
-    """Return whether the report names the processes and sockets of another directory's node."""
-    socket = Path(facts.get("supervisord", "").removeprefix("unix://"))
-    source = StateDir(Path(facts.get("state_dir", socket.parent)))  # the key is new in 0.7.0
-    try:
-        is_node = source.root.is_absolute() and source.node_report.exists()
-        return is_node and not source.root.samefile(state_dir.root)
-    except OSError:
-        return False
 
 
 def _is_pid_reused(facts: dict[str, Any]) -> bool:

@@ -10,17 +10,15 @@ from typing import Any, Final
 import click
 from click.core import ParameterSource
 
-from swarmd.cli.node_report import NodeReport
 from swarmd.ctl import daily, settings
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
-from swarmd.state import locations
-from swarmd.state.state_dir import StateDir
+from swarmd.errors import InvalidArgumentError
+from swarmd.state import locations, selection
 
 Command = Callable[..., Any]
 ARGUMENTS: Final = "swarmd.arguments"
 """The key in `Context.meta` of the arguments that follow the command's name."""
 _SELECTORS: Final = ("config", "state_dir")
-_SOCKET_VARIABLE: Final = "SWARMD_LISTEN_CONTROL_API"
 
 
 class _ConfigOption(click.Option):
@@ -127,15 +125,13 @@ def read_settings(ctx: click.Context) -> settings.Settings:
     """Return the settings of a daily command. Flags come first, then variables, then contexts."""
     if elsewhere := _select_as_swarmctl(ctx):
         return elsewhere
-    state_dir = ctx.params["state_dir"]
     flags = [f"--{name.replace('_', '-')}={ctx.params[name]}" for name in _given(ctx)]
-    path = local_socket_of(ctx)
-    exists = path is None or os.path.lexists(path) or locations.has_been_started(state_dir)
-    if path is None:
-        raise click.ClickException(
-            f"{state_dir} has no node that this user can read: check the path"
-        )
-    return settings.Settings(path, first_start=None if exists else tuple(flags))
+    try:
+        node = local_node(ctx)
+    except InvalidArgumentError as error:
+        raise click.ClickException(str(error)) from error
+    exists = os.path.lexists(node.socket) or locations.has_been_started(node.state_dir)
+    return settings.Settings(node.socket, first_start=None if exists else tuple(flags))
 
 
 def remote_hosts(ctx: click.Context) -> Sequence[object]:
@@ -143,19 +139,9 @@ def remote_hosts(ctx: click.Context) -> Sequence[object]:
     return (_select_as_swarmctl(ctx) or settings.Settings()).hosts
 
 
-def local_socket_of(ctx: click.Context) -> str | None:
-    """Return the control socket of the selected state directory, and never another node's."""
-    state_dir = ctx.params["state_dir"]
-    with contextlib.suppress(PermissionError):
-        if path := NodeReport.read(StateDir(state_dir)).facts.get("control_api"):
-            return str(path)
-    if path := os.environ.get(_SOCKET_VARIABLE) or (ctx.default_map or {}).get(
-        "listen_control_api"
-    ):
-        return str(path).removeprefix("unix://")
-    default = locations.of_state_dir(state_dir)
-    is_own = str(state_dir) == default.state_dir or "state_dir" not in _given(ctx)
-    return default.socket if is_own or not os.path.lexists(default.socket) else None
+def local_node(ctx: click.Context) -> selection.LocalNode:
+    """Return the node that the flags select, or raise InvalidArgumentError."""
+    return selection.select(**{name: ctx.params[name] for name in _given(ctx)})
 
 
 def _given(ctx: click.Context) -> dict[str, ParameterSource | None]:
@@ -172,8 +158,11 @@ def _select_as_swarmctl(ctx: click.Context) -> settings.Settings | None:
         from swarmd.ctl.main import main  # noqa: PLC0415 - deferred for startup time
 
         result = settings.read_settings(main.make_context("swarmctl", ["status"]))
-        return result if result.hosts or result.socket != local_socket_of(ctx) else None
-    if _given(ctx) or os.environ.get(_SOCKET_VARIABLE):
+        with contextlib.suppress(InvalidArgumentError):
+            if not result.hosts and result.socket == local_node(ctx).socket:
+                return None
+        return result
+    if selection.has_variables():
         return None
     result = settings.select("", {})
     return result if result.hosts else None

@@ -10,7 +10,7 @@ import click
 from swarmd import __version__
 from swarmd.cli import node_state
 from swarmd.cli.node_report import NodeReport
-from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION, local_socket_of, remote_hosts
+from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION, local_node, remote_hosts
 from swarmd.cli.node_state import NodeState
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.daily.status import Answer, Screen, ask, needing_manager, status_options
@@ -91,8 +91,11 @@ def _show_all(
     try:
         report = NodeReport.read(state_dir)
     except PermissionError:  # a member of the control group, or a user with a role
-        if not (screen.is_json or is_full) and (path := local_socket_of(ctx)):
-            with contextlib.suppress(SwarmError), contextlib.closing(Manager(path)) as manager:
+        if not (screen.is_json or is_full):
+            with (
+                contextlib.suppress(SwarmError),
+                contextlib.closing(Manager(local_node(ctx).socket)) as manager,
+            ):
                 screen.show(answer := ask(manager, ()))
                 return "ready", answer
         raise

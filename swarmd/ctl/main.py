@@ -92,9 +92,9 @@ _SUGGESTIONS: Final = {
     envvar="SWARM_SOCKET",
     show_envvar=True,
     default=DEFAULT_SOCKET,
-    show_default=True,
+    show_default="that of the node which swarmd selects",
     type=click.Path(readable=False),  # connecting gives a better error, which names the owner
-    help="Path to the manager's control socket, which differs for a personal node",
+    help="Path to the manager's control socket",
 )
 @click.option(
     "-H",

@@ -9,7 +9,7 @@ from click.core import ParameterSource
 
 from swarmd.ctl.remote import contexts_path
 from swarmd.errors import SwarmError
-from swarmd.state import locations
+from swarmd.state import locations, selection
 
 TYPE_CHECKING = False  # deferred for startup time
 if TYPE_CHECKING:
@@ -59,26 +59,26 @@ def read_settings(ctx: click.Context) -> Settings:
 
 
 def select(selector: str, options: Mapping[str, Any]) -> Settings:
-    """Return the settings for one of the options, or else for the current context."""
+    """Return the settings for one of the options, the node's variables or the current context."""
     hosts: tuple[Host, ...] = ()
+    no_resolve, is_named = bool(options.get("no_resolve")), selection.has_variables()
+    if selector == "socket":
+        return Settings(str(options["socket"]).removeprefix("unix:"), no_resolve)
     try:
         if selector == "host":
             from swarmd.ctl.remote.hosts import parse_hosts  # noqa: PLC0415
 
             hosts = parse_hosts(options["host"])
-        elif selector == "context" or (not selector and os.path.exists(contexts_path())):  # noqa: PTH110 - never raises
+        elif selector or (not is_named and os.path.exists(contexts_path())):  # noqa: PTH110 - never raises
             from swarmd.ctl.remote import contexts  # noqa: PLC0415
 
             saved = contexts.load()
             hosts = saved.get(options["context"] if selector else saved.current)
+        if hosts:
+            return Settings(no_resolve=no_resolve, hosts=hosts)
+        node = selection.select()
     except SwarmError as error:
         raise click.ClickException(str(error)) from error
-    default = locations.default()
-    socket = str(options["socket"] if selector == "socket" else default.socket)
-    exists = locations.has_been_started(default.state_dir) or (
-        default is locations.SYSTEM and locations.has_system_node()
-    )
-    first_start = None if exists or selector else ()
-    return Settings(
-        socket.removeprefix("unix:"), bool(options.get("no_resolve")), hosts, first_start
-    )
+    exists = locations.has_been_started(node.state_dir) or os.path.lexists(node.socket)
+    is_installed = node.state_dir == locations.SYSTEM.state_dir and locations.has_system_node()
+    return Settings(node.socket, no_resolve, (), None if exists or is_installed or selector else ())

@@ -34,9 +34,20 @@ def read_mirror(path: Path) -> bytes | None:
 
 
 def read_report(state_dir: StateDir) -> dict[str, Any]:
-    """Return the node's last status report, which is empty if it cannot be read."""
+    """Return the node's last status report, which is empty if it is unreadable or a copy."""
     try:
         report = json.loads(read(state_dir.node_report))
     except (OSError, ValueError):
         return {}
-    return report if isinstance(report, dict) else {}
+    return report if isinstance(report, dict) and not is_copied(report, state_dir) else {}
+
+
+def is_copied(facts: dict[str, Any], state_dir: StateDir) -> bool:
+    """Return whether the report names the processes and sockets of another directory's node."""
+    socket = Path(facts.get("supervisord", "").removeprefix("unix://"))
+    source = StateDir(Path(facts.get("state_dir", socket.parent)))  # the key is new in 0.7.0
+    try:
+        is_node = source.root.is_absolute() and source.node_report.exists()
+        return is_node and not source.root.samefile(state_dir.root)
+    except OSError:
+        return False

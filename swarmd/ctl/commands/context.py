@@ -21,7 +21,7 @@ from swarmd.ctl.remote.relay import Relay
 from swarmd.ctl.settings import Settings, find_selector, read_settings
 from swarmd.errors import InvalidArgumentError
 from swarmd.rpc.local_socket import choose_socket
-from swarmd.state import locations
+from swarmd.state import selection
 
 _COLUMNS: Final = {"Name": "NAME", "Current": "CURRENT", "Hosts": "HOSTS"}
 
@@ -121,7 +121,7 @@ def ls(_: Settings, quiet: bool, output_format: str) -> None:
     rows = [
         {"ID": name, "Name": name, "Current": "*" if name == current else "", "Hosts": hosts}
         for name, hosts in {
-            contexts.DEFAULT: f"unix://{locations.default().socket}",
+            contexts.DEFAULT: f"unix://{selection.select().socket}",
             **addresses,
         }.items()
     ]

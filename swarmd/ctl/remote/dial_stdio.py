@@ -20,7 +20,8 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.config import ENGINE_API_SOCKET, user_socket
-from swarmd.state import locations
+from swarmd.errors import InvalidArgumentError
+from swarmd.state import selection
 
 MARKER: Final = "swarmd-dial-stdio/1"
 CONTROL, ENGINE, DASHBOARD = _APIS = ("control", "engine", "dashboard")
@@ -38,13 +39,13 @@ def main(arguments: list[str]) -> int:
     greets = True
     try:
         path, api = _parse_arguments(arguments)
-        path = path or os.environ.get("SWARM_SOCKET") or locations.default().socket
+        path = path or os.environ.get("SWARM_SOCKET") or selection.select().socket
         control = Path(path.removeprefix("unix:")).absolute()
         if not api:
             greets = original.startswith("swarmctl dial-stdio ")
             api = _parse_original(original, control)
         connection, address = _dial(api, control, needs_manager=greets)
-    except DialError as error:
+    except (DialError, InvalidArgumentError) as error:
         if greets:
             sys.stdout.write(f"{MARKER} error {error}\n")
         else:
