@@ -39,6 +39,17 @@ def _split_csv(text: str) -> tuple[str, ...]:
     return tuple(plain or quoted.replace('""', '"') for quoted, plain in _FIELD.findall(f"{text},"))
 
 
+class WholeString(Strings):
+    """One value, whose commas are part of it. Input that starts with a double quote is CSV."""
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> tuple[str, ...]:
+        if not isinstance(value, str) or value.startswith('"'):
+            return super().convert(value, param, ctx)
+        return (value,)
+
+
 class PairStrings(Strings):
     """A KEY=VALUE pair whose value may contain commas, as in the Docker CLI.
 

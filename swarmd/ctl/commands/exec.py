@@ -1,6 +1,7 @@
 """The `swarmctl exec` command."""
 
 import os
+import sys
 from contextlib import AsyncExitStack
 
 import click
@@ -12,6 +13,7 @@ from swarmd.ctl.client import programs
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.exec_targets import find_task, invoking_user, one_off_task
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
+from swarmd.ctl.command_line.stdio import is_null
 from swarmd.ctl.completion import complete_names
 
 
@@ -22,7 +24,7 @@ from swarmd.ctl.completion import complete_names
     examples="""
     swarmctl exec web nginx -t
     swarmctl exec web.2 sh
-    swarmctl exec -i db psql < dump.sql
+    swarmctl exec db psql < dump.sql
     swarmctl exec --one-off web ./manage.py migrate
     """,
 )
@@ -68,7 +70,8 @@ async def exec_command(
     NAME is a service, a replica or the ID of a task. For a service, the first running replica is
     used. The command has its user, variables, secrets, DNS and limits, and sets the exit status.
 
-    If the input and output are a terminal, the default is -it.
+    If the input and output are a terminal, the default is -it. If the input is a pipe or a file, it
+    is -i.
     """
     from swarmd.ctl.client import terminal  # noqa: PLC0415 - deferred for startup time
     from swarmd.rpc.exec_calls import start_command  # noqa: PLC0415
@@ -83,6 +86,8 @@ async def exec_command(
         raise click.UsageError("--detach cannot be combined with --one-off, -i or -t.")
     if not (detach or interactive or tty) and terminal.has_user():
         interactive, tty = True, os.isatty(terminal.STDERR)  # a terminal would merge the streams
+    is_redirected = not (os.isatty(terminal.STDIN) or is_null(sys.stdin))
+    interactive = interactive or (is_redirected and not (detach or tty))
     if tty and interactive and not os.isatty(terminal.STDIN):
         raise click.UsageError("Standard input is not a terminal: use -i without -t.")
     request = ExecRequest(

@@ -20,7 +20,8 @@ async def logs(control: Control, names: tuple[str, ...], **flags: Any) -> int:
     """Show the output of programs
 
     NAME is a stack, a service, a replica or the ID of a task. The default is every service. On a
-    terminal, the default is the last 100 lines of each replica; `--tail all` shows the rest.
+    terminal, the default is the last 100 lines of each replica; `--tail all` shows the rest. Both
+    of a program's streams are printed on standard output.
     """
     has_tail = (
         click.get_current_context().get_parameter_source("tail") is not ParameterSource.DEFAULT

@@ -25,7 +25,7 @@ from swarmd.ctl.output import words
 from swarmd.ctl.output.render import warn_wrapped
 from swarmd.ctl.settings import Settings
 from swarmd.ctl.stacks import file_variables
-from swarmd.ctl.values import flatten
+from swarmd.ctl.values import PairStrings, WholeString, flatten
 from swarmd.errors import FailedPreconditionError
 from swarmd.system import time_zone
 
@@ -67,6 +67,8 @@ def load_options(taken: Collection[str]) -> list[click.Parameter]:
         assert isinstance(option, click.Option)
         option.opts = [flag for flag in option.opts if flag not in taken]
         option.help = _HELP.get(option.name, option.help)
+        if isinstance(option.type, PairStrings) or option.name in ("bind", "volume"):
+            option.type = WholeString()
         vars(option)["help_group"] = _HELP_GROUP
         option.hidden = set(option.opts).isdisjoint(_COMMON)
     loaded.sort(key=lambda option: option.name not in _HELP)

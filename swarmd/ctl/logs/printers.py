@@ -24,7 +24,7 @@ _STDERR: Final = api.LogStream.LOG_STREAM_STDERR
 
 
 def create_printer(
-    control: Control, service_names: Mapping[str, str], flags: dict[str, Any]
+    control: Control, service_names: Mapping[str, str], flags: dict[str, Any], *, merges: bool
 ) -> "TextPrinter | JsonPrinter":
     if flags["output_format"] == "json":
         return JsonPrinter()
@@ -41,7 +41,7 @@ def create_printer(
         details=flags["details"],
         service_names=service_names,
     )
-    return TextPrinter(prefixes)
+    return TextPrinter(prefixes, merges=merges)
 
 
 class PrefixFormatter:
@@ -143,28 +143,33 @@ def _format_attributes(message: api.LogMessage) -> str:
 
 
 class TextPrinter:
-    """A log printer that terminates a partial line before printing another task's output."""
+    """A log printer that terminates a partial line before printing another source's output.
 
-    def __init__(self, prefixes: PrefixFormatter) -> None:
+    If it `merges` the streams, it prints both on standard output.
+    """
+
+    def __init__(self, prefixes: PrefixFormatter, *, merges: bool = False) -> None:
         self._prefixes = prefixes
-        self._partial_lines: dict[BinaryIO, str] = {}  # task ID of each unterminated line
+        self._merges = merges
+        self._partial_lines: dict[BinaryIO, tuple[str, int]] = {}  # each one's task ID and stream
         self._stream: BinaryIO | None = None
 
     async def show(self, message: api.LogMessage) -> None:
         """Print a message. Raise BrokenPipeError if the reader has closed the stream."""
-        out = (sys.stderr if message.stream == _STDERR else sys.stdout).buffer
-        task_id = message.context.task_id
+        out = (sys.stderr if message.stream == _STDERR and not self._merges else sys.stdout).buffer
+        source = message.context.task_id, message.stream
         prefix = await self._prefixes.format(message)  # another stream may print meanwhile
         if out is not self._stream:
             self.flush()
             self._stream = out
-        if any(other != task_id for other in self._partial_lines.values()):
+        has_other_task = any(task_id != source[0] for task_id, _ in self._partial_lines.values())
+        if has_other_task or self._partial_lines.get(out, source) != source:
             self.close()  # both streams, because they usually share a terminal or a file
         if self._partial_lines.pop(out, None) is None:
             out.write(prefix)
         out.write(message.data)
         if not message.data.endswith(b"\n"):
-            self._partial_lines[out] = task_id
+            self._partial_lines[out] = source
 
     def flush(self) -> None:
         sys.stdout.flush()

@@ -109,7 +109,7 @@ async def show_logs(
     explains = is_whole and flags["output_format"] == "text" and (is_daily or sys.stderr.isatty())
     if explains and request.options.follow:
         await suggest_unbuffered(control, services)
-    printer = create_printer(control, services, flags)
+    printer = create_printer(control, services, flags, merges=is_daily)
     resumes = request.options.follow and (is_daily or control.settings.hosts)
     positions = LogPositions(request.options, time.time_ns()) if resumes else None
     has_sources = services or task_ids

@@ -1,11 +1,13 @@
-"""`logs -f`, `exec` and `stop` behave as in PM2, Compose and systemd."""
+"""The daily commands behave as in PM2, Compose and systemd."""
 
 import os
 import signal
+import subprocess
+import sys
 
 import pytest
 
-from tests.support.nodes.cluster import RealNode
+from tests.support.nodes.cluster import RealNode, wait
 from tests.support.nodes.shell import Shell
 
 COMPOSE = "services: {{{}: {{image: host, network_mode: host, command: sh -c '{}'}}}}"
@@ -99,3 +101,52 @@ def test_suspended_program_runs_its_stop_handler(node, shell):
     os.killpg(pid, signal.SIGSTOP)
     shell.run("stop app")
     assert (shell.directory / "handled").exists()
+
+
+@pytest.mark.parametrize("kind", ["file", "pipe"])
+def test_exec_forwards_redirected_input(shell, kind):
+    shell.run("start app -- sleep 1d")
+    (dump := shell.directory / "dump.sql").write_text("select 1;\n")
+    with dump.open() as file:
+        stdin, text = (file, None) if kind == "file" else (subprocess.PIPE, dump.read_text())
+        with shell.popen("exec app tr a-z A-Z", stdin=stdin) as process:
+            assert process.communicate(text, timeout=60)[0] == "SELECT 1;\n"
+
+
+def test_exec_does_not_wait_for_the_end_of_unread_input(shell):
+    shell.run("start app -- sleep 1d")
+    with shell.popen("exec app echo done", stdin=subprocess.PIPE) as process:
+        assert (process.wait(60), process.stdout.read()) == (0, "done\n")
+
+
+def test_only_the_daily_logs_merge_the_streams(node, shell):
+    shell.run("start app -- sh -c 'echo out; echo Traceback >&2; exec sleep 1d'")
+    with shell.popen("logs --raw app", stderr=subprocess.PIPE) as logs:
+        output, errors = logs.communicate(timeout=60)
+    assert (sorted(output.split()), errors) == (["Traceback", "out"], "")
+    result = node.ctl("service", "logs", "--raw", "app")
+    assert (result.stdout, result.stderr) == ("out\n", "Traceback\n")
+
+
+def test_start_keeps_the_commas_of_a_value(shell):
+    path = shell.directory / "a=1,b=2"
+    flags = f"--env RUST_LOG=info,hyper=warn --log-driver file --log-opt path={path}"
+    shell.run(f"start app {flags} -- sh -c 'echo $RUST_LOG; exec sleep 1d'")
+    wait(path.read_text, "the program's output")
+    assert path.read_text() == "info,hyper=warn\n"
+
+
+@pytest.mark.parametrize("variable", ["SWARMD_STATE_DIR", "SWARMD_CONFIG"])
+def test_swarmctl_uses_the_node_that_swarmd_selects(node, shell, variable):
+    shell.run("start app -- sleep 1d")
+    (config := shell.directory / "swarmd.toml").write_text(f'state-dir = "{node.state_dir}"')
+    value = node.state_dir if variable == "SWARMD_STATE_DIR" else config
+    environment = {name: text for name, text in os.environ.items() if not name.startswith("SWARM")}
+    result = subprocess.run(
+        [sys.executable, "-m", "swarmd.ctl", "service", "ls", "--format={{.Name}}"],
+        env=environment | {variable: str(value)},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert (result.stdout, result.stderr) == ("app\n", "")

@@ -115,3 +115,11 @@ async def test_partial_line_ends_before_another_task_writes_to_the_other_stream(
     await printer.show(api.LogMessage(context={"task_id": "b"}, data=b"started\n"))
     printer.flush()
     assert (b"b: started\n", b"a: crash\n") == capfdbinary.readouterr()
+
+
+async def test_merged_streams_of_a_task_do_not_share_a_line(capfdbinary):
+    printer, stderr = TextPrinter(TaskIdPrefixes(), merges=True), api.LogStream.LOG_STREAM_STDERR
+    await printer.show(api.LogMessage(context={"task_id": "a"}, data=b"working"))
+    await printer.show(api.LogMessage(context={"task_id": "a"}, data=b"crash\n", stream=stderr))
+    printer.flush()
+    assert capfdbinary.readouterr() == (b"a: working\na: crash\n", b"")
