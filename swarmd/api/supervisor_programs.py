@@ -14,6 +14,10 @@ from swarmd.system.service_managers.endpoint_variables import is_endpoint
 LABEL: Final = "supervisor.program.v1"
 HEALTH_PORT: Final = "supervisor.health-port"
 """A container label: the template of the port for a health check, if each process has its own."""
+LOG_UMASK: Final = "supervisor.log-umask"
+"""A service label: supervisord's own umask in octal, if it makes the logs more private."""
+AUTO_LOG_MARK: Final = "---supervisor-"
+"""Part of the name of an AUTO log, by which supervisord also recognizes and deletes it."""
 ENDPOINT: Final = "endpoint"
 """The name of the endpoint's service within its stack."""
 FEATURE: Final = "stack.gate"
@@ -71,6 +75,16 @@ def _parse(label: str) -> Identity | None:
     except (ValueError, TypeError, KeyError, OverflowError, RecursionError, TemplateError):
         return None
     return identity
+
+
+def log_mode(path: str, annotations: api.Annotations) -> int:
+    """Return the mode with which supervisord would create a program's log."""
+    if AUTO_LOG_MARK in path:
+        return 0o600
+    try:
+        return 0o644 & ~int(annotations.labels.get(LOG_UMASK, "0"), 8)
+    except ValueError:
+        return 0o600
 
 
 def rank_of(item: api.Service | api.Task) -> Rank | None:

@@ -401,8 +401,11 @@ def _names(services: Iterable[api.Service]) -> list[str]:
 
 
 def _comparable(specs: Iterable[api.ServiceSpec]) -> dict[str, api.ServiceSpec]:
-    """Leave out what a stop or a start changes, and the dependencies that 0.6.0 stored."""
-    return {
-        spec.annotations.name: operations.without_dependencies(stopping.started(spec))
-        for spec in specs
-    }
+    """Leave out what a stop or a start changes, and the labels that depend on the version."""
+    result = {}
+    for spec in specs:
+        copy = result[spec.annotations.name] = operations.without_dependencies(
+            stopping.started(spec)
+        )
+        copy.annotations.labels.pop(supervisor_programs.LOG_UMASK, None)
+    return result

@@ -7,9 +7,9 @@ import stat
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
 
 from swarmd import api
+from swarmd.api.supervisor_programs import AUTO_LOG_MARK
 from swarmd.ctl.importers.directives import Directive
 from swarmd.ctl.importers.supervisor_file import Config, Process, Program
 from swarmd.ctl.importers.supervisor_logging import DISCARDED
@@ -18,9 +18,6 @@ from swarmd.ctl.supervisord.settings import EndpointSettings, find_user
 from swarmd.state import unit_view
 from swarmd.state.state_dir import StateDir
 from swarmd.system.files import log_paths, trusted_paths
-
-_AUTO_MARK: Final = "---supervisor-"
-"""Part of the name of an AUTO log, by which supervisord also recognizes and deletes it."""
 
 
 def default_directory(settings: EndpointSettings) -> Path:
@@ -66,7 +63,7 @@ def with_paths(
 
 
 def auto_path(settings: EndpointSettings, process: str, stream: str, service: str) -> str:
-    return f"{settings.log_directory}/{process}-{stream}{_AUTO_MARK}{service}.log"
+    return f"{settings.log_directory}/{process}-{stream}{AUTO_LOG_MARK}{service}.log"
 
 
 def choose_directory(config: Config, settings: EndpointSettings) -> Path:
@@ -102,7 +99,7 @@ def create(specs: Iterable[api.ServiceSpec], umask: int = 0) -> None:
 
 
 def create_file(path: str, uid: int = 0, umask: int = 0) -> None:
-    mode = 0o600 if _AUTO_MARK in path else 0o644 & ~umask
+    mode = 0o600 if AUTO_LOG_MARK in path else 0o644 & ~umask
     with (
         contextlib.suppress(OSError),
         _locate(path, uid) as (directory, name),
@@ -137,7 +134,7 @@ def _locate(path: str, uid: int = 0) -> Iterator[tuple[int, str]]:
 
 def remove_automatic(specs: Iterable[api.ServiceSpec]) -> None:
     """Delete the AUTO logs of removed programs, with their backups."""
-    for path in (path for path in _paths(specs) if _AUTO_MARK in Path(path).name):
+    for path in (path for path in _paths(specs) if AUTO_LOG_MARK in Path(path).name):
         with contextlib.suppress(OSError), _locate(path) as (directory, name):
             for number in itertools.count():
                 os.unlink(f"{name}.{number}" if number else name, dir_fd=directory)

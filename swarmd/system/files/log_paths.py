@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from swarmd.system.files import external_rotation, trusted_paths
 from swarmd.system.files.file_access import User, as_user
 
-_FILE_MODE: Final = 0o644
+FILE_MODE: Final = 0o644
 # O_NONBLOCK keeps a FIFO from blocking the open.
 _APPEND: Final = (
     os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY
@@ -61,18 +61,20 @@ def describe_fallback(path: str, error: OSError) -> str:
     return f"only `swarmd logs` has its output, because {path} is unsafe: {error.strerror}"
 
 
-def open_file(directory: int, name: str, previous: os.stat_result | None = None) -> int:
+def open_file(
+    directory: int, name: str, previous: os.stat_result | None = None, mode: int = FILE_MODE
+) -> int:
     """Open or create a regular file for appending, or raise OSError.
 
-    A new file gets the owner and mode of the `previous` one, which was rotated.
+    A new file gets the owner and mode of the `previous` one, which was rotated, or else `mode`.
     """
     if previous is not None:
         with contextlib.suppress(FileExistsError):
             return _create_like(previous, directory, name)
     for _ in range(external_rotation.MAX_ATTEMPTS - 1):
         with contextlib.suppress(FileNotFoundError, BlockingIOError):  # It was rotated meanwhile.
-            return _open_file(directory, name)
-    return _open_file(directory, name)
+            return _open_file(directory, name, mode)
+    return _open_file(directory, name, mode)
 
 
 def _create_like(previous: os.stat_result, directory: int, name: str) -> int:
@@ -85,11 +87,11 @@ def _create_like(previous: os.stat_result, directory: int, name: str) -> int:
     return descriptor
 
 
-def _open_file(directory: int, name: str) -> int:
+def _open_file(directory: int, name: str, mode: int) -> int:
     with contextlib.suppress(FileNotFoundError):  # Opening a device can have side effects.
         check_file(os.stat(name, dir_fd=directory, follow_symlinks=False))
     with contextlib.ExitStack() as undo:
-        descriptor = os.open(name, _APPEND, _FILE_MODE, dir_fd=directory)
+        descriptor = os.open(name, _APPEND, mode, dir_fd=directory)
         undo.callback(os.close, descriptor)
         check_file(info := os.fstat(descriptor))
         if not trusted_paths.is_only_name(info, directory, name):

@@ -177,6 +177,24 @@ def test_deleted_logs_return_with_their_mode(site, command):
     assert [path.stat().st_mode & 0o777 for path in logs] == modes == [0o640, 0o600]
 
 
+@pytest.mark.parametrize(("daemon", "own", "mode"), [("077", "002", 0o600), ("022", "077", 0o644)])
+def test_deleted_logs_return_with_their_mode_after_a_crash(site, daemon, own, mode):
+    site.edit("[supervisord]\n", f"[supervisord]\numask={daemon}\n")
+    command = "command=sh -c 'echo up; echo up >&2; exec sleep 1000'"
+    site.programs(web=f"{command}\numask={own}\nstdout_logfile=DIR/web.log")
+    site.deploy()
+    for _ in range(2):
+        site.wait(web="RUNNING")
+        info = site.call("getProcessInfo", "web")
+        logs = [Path(info[f"{stream}_logfile"]) for stream in ("stdout", "stderr")]
+        for path in logs:
+            path.unlink()
+        os.kill(info["pid"], signal.SIGKILL)
+        for path in logs:
+            wait(lambda path=path: path.exists() and path.read_text(), "the next process's output")
+        assert [path.stat().st_mode & 0o777 for path in logs] == [mode, 0o600]
+
+
 def test_boot_starts_the_programs_of_an_unfinished_restart(site):
     script = site.directory / "run.sh"
     script.write_text("#!/bin/sh\nexec sleep 1000\n")

@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from swarmd import api
+from swarmd.api import supervisor_programs
 from swarmd.api.runtime import host_tasks, log_drivers
 from swarmd.errors import InvalidArgumentError
 from swarmd.state.unit_view import UnitView
@@ -41,8 +42,11 @@ def _files(driver: api.Driver, task: api.Task, node: api.Node) -> list[LogTarget
     targets = []
     for stream, template in log_drivers.file_paths(driver).items():
         path = log_drivers.check_path(log_drivers.expand("path", template, task, node))
+        mode = supervisor_programs.log_mode(path, task.service_annotations)
         targets.append(
-            LogTarget(stream, log_drivers.FILE, path, max_bytes=max_bytes, backups=backups)
+            LogTarget(
+                stream, log_drivers.FILE, path, max_bytes=max_bytes, backups=backups, mode=mode
+            )
         )
     return targets
 
@@ -57,9 +61,11 @@ async def check_files(
     user, warning = link_user(settings), ""
     files = (target for target in settings.log_targets if target.protocol == log_drivers.FILE)
     with contextlib.suppress(HungPathError):  # A stalled disk must not stop the task.
-        for path in sorted({target.address for target in files}):
+        for path, mode in sorted({(target.address, target.mode) for target in files}):
             try:
-                linked = await calls.run(_check_writable, path, user, view, seconds=_CHECK_SECONDS)
+                linked = await calls.run(
+                    _check_writable, path, mode, user, view, seconds=_CHECK_SECONDS
+                )
             except UnsafePathError as error:
                 safe = [target for target in settings.log_targets if target.address != path]
                 settings = replace(settings, log_targets=safe)
@@ -76,7 +82,7 @@ async def check_files(
     return settings, warning
 
 
-def _check_writable(path: str, user: User | None, view: UnitView) -> str:
+def _check_writable(path: str, mode: int, user: User | None, view: UnitView) -> str:
     """Return the file's real path if it is behind a user's link, or else "".
 
     Raise UnsafePathError or RejectedError.
@@ -88,7 +94,7 @@ def _check_writable(path: str, user: User | None, view: UnitView) -> str:
         try:
             if place.is_behind_user_link:
                 view.check(linked := place.real_path())
-            os.close(log_paths.open_file(place.directory, place.name))
+            os.close(log_paths.open_file(place.directory, place.name, mode=mode))
         finally:
             os.close(place.directory)
     except OSError as error:

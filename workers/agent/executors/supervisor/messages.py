@@ -53,6 +53,7 @@ class LogTarget:
     facility: int = 0
     tag: str = ""
     hostname: str = ""
+    mode: int = 0o644  # of a new file
 
 
 class HeldSocket(NamedTuple):

@@ -16,7 +16,14 @@ _RECHECK_SECONDS: Final = 1.0
 class LogFile:
     """A file that is reopened by path if another program moves it. Errors drop output."""
 
-    def __init__(self, path: str, user: User | None, warn: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        path: str,
+        user: User | None,
+        warn: Callable[[str], None],
+        mode: int = log_paths.FILE_MODE,
+    ) -> None:
+        self._mode = mode
         self._user = user
         self._is_behind_link = False
         self._path = path
@@ -90,7 +97,7 @@ class LogFile:
         self._directory, self._name, self._is_behind_link = location
         if rotate is not None:
             _rotate(self._directory, self._name, rotate)
-        self._file = log_paths.open_file(self._directory, self._name, self._previous)
+        self._file = log_paths.open_file(self._directory, self._name, self._previous, self._mode)
 
 
 def _rotate(directory: int, name: str, backups: int) -> None:

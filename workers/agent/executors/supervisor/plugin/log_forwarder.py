@@ -54,7 +54,9 @@ class LogForwarder:
         self._users[key] += 1
         uses = self._by_task.setdefault(settings.id, [])
         if target.protocol == "file":
-            file = self._files.setdefault(key, LogFile(target.address, user, self._warn))
+            file = self._files.setdefault(
+                key, LogFile(target.address, user, self._warn, target.mode)
+            )
             uses.append((key, None))
             backlog = QueuedLog(
                 self._queue(target.address),
