@@ -1,8 +1,8 @@
 """Bind addresses of published ports.
 
 SwarmKit's PortConfig has no address field, so addresses are stored in a service label as
-comma-separated entries such as `8080/tcp=127.0.0.1`. Nodes that do not support the label open the
-port on all addresses.
+comma-separated entries such as `8080/tcp=127.0.0.1`. Docker Engine nodes ignore the label, so the
+managers keep such a service off them.
 """
 
 import ipaddress
@@ -52,6 +52,12 @@ def read(text: str) -> dict[str, str]:
     return {
         port: address if is_bind_address(address) else LOOPBACK for port, address in _entries(text)
     }
+
+
+def restricted(annotations: api.Annotations) -> dict[str, str]:
+    """Return the address or interface of each port of a service that is not open on all."""
+    bindings = read(annotations.labels.get(labels.LISTEN, ""))
+    return {port: where for port, where in bindings.items() if where not in WILDCARD_ADDRESSES}
 
 
 def bind_address(text: str, port: api.PortConfig) -> str:
@@ -146,12 +152,7 @@ def bind_warnings(spec: api.ServiceSpec, nodes: Iterable[api.Node]) -> Iterator[
     is_container = not images.is_host(spec.task.container.image)
     if has_engines and is_container and spec.annotations.labels.get(labels.DOMAINS):
         yield f"Docker Engine nodes open the port for {labels.DOMAINS} on all addresses"
-    for port, binding in read(spec.annotations.labels.get(labels.LISTEN, "")).items():
-        if binding in WILDCARD_ADDRESSES:
-            continue
-        if has_engines and is_container:
-            yield f"Docker Engine nodes open port {port} on all addresses, not only on {binding}"
-            continue
+    for port, binding in restricted(spec.annotations).items():
         if outdated and not is_container:
             yield (
                 f"the target of port {port} is not restricted to {binding} on {outdated}:"

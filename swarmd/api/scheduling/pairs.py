@@ -10,6 +10,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import networks, nodes, tasks
+from swarmd.api.networking import listening
 from swarmd.api.settings import options
 
 FEATURE: Final = "node.pair"
@@ -58,7 +59,8 @@ def required_driver(task: api.Task, attached: Iterable[api.Network]) -> str:
             return networks.driver(network)
         if networks.is_local(network):
             return networks.OVERLAY
-    if tasks.is_host_process(task) or options.node_requirements(task):
+    is_bound = bool(listening.restricted(task.service_annotations))
+    if is_bound or tasks.is_host_process(task) or options.node_requirements(task):
         return networks.NODES
     return networks.OVERLAY if task.spec.HasField("generic") else ""
 

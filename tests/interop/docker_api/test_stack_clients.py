@@ -64,7 +64,7 @@ def node(net):
         yield node
 
 
-def deploy(node, client, file, name) -> str:
+def deploy(node, client, file, name, status=0) -> str:
     """Deploy a stack and return the client's warnings."""
     args = ("stack", "deploy", "--resolve-image=never", "-c", str(file), name)
     if client == SWARMCTL:
@@ -72,7 +72,7 @@ def deploy(node, client, file, name) -> str:
     else:
         argv = [client, f"--host=unix://{node.root}/swarmd-docker.sock", *args]
         result = subprocess.run(argv, capture_output=True, text=True, timeout=90, check=False)
-    assert 0 == result.returncode, result.stderr
+    assert status == result.returncode, result.stderr
     return result.stderr
 
 
@@ -161,6 +161,25 @@ def test_jobs_of_the_docker_cli_are_unchanged_for_swarmctl(node, tmp_path):
     ctl(node, "stack", "rm", "--detach=false", "jobs")
 
 
+@pytest.mark.parametrize("docker", CLIENTS)
+def test_docker_cli_drops_no_protection(node, tmp_path, docker):
+    web = {"image": "host", "command": "sleep 1000", "deploy": {"replicas": 0}}
+    web |= {"ports": ["127.0.0.1:7100:80"], "security_opt": ["no-new-privileges"]}
+    project = {"version": "3.9", "services": {"web": web | {"x-swarmd": {"sandbox": True}}}}
+    (file := tmp_path / "safe.yml").write_text(yaml.safe_dump(project))
+    deploy(node, SWARMCTL, file, "safe")
+    before = as_text(node)
+    error = deploy(node, docker, file, "safe", status=1)
+    assert "would remove swarmd.listen, swarmd.sandbox from safe_web" in error
+    assert_unchanged(node, before)
+
+    web["deploy"]["labels"] = {"swarmd.listen": "7100/tcp=127.0.0.1", "swarmd.sandbox": "true"}
+    file.write_text(yaml.safe_dump(project))
+    deploy(node, docker, file, "safe")
+    assert_unchanged(node, before)
+    ctl(node, "stack", "rm", "--detach=false", "safe")
+
+
 def test_both_clients_treat_a_docker_worker_alike(net, tmp_path):
     (file := tmp_path / "mixed.yml").write_text(MIXED)
     with manager(net) as node, docker_host(net) as worker:
@@ -177,6 +196,13 @@ def test_both_clients_treat_a_docker_worker_alike(net, tmp_path):
             assert "port 7000 is published on the nodes that run a task" in warnings
         assert_unchanged(node, before)
         assert tasks == node.settled()
+
+        create = ("service", "create", "-d", "--publish=127.0.0.1:7200:80")
+        result = node.ctl_process(*create, "--name=open", "--network=st_default", "busybox")
+        assert "would open port 7200/tcp on all addresses" in result.stderr
+        ctl(node, *create, "--name=bound", "--replicas=2", "busybox", "sleep", "1000")
+        bound = ctl(node, "service", "inspect", "--format={{.ID}}", "bound").strip()
+        wait(lambda: node.task_counts(bound) == {node.id: 2}, "both tasks on the swarmd node")
 
         result = node.ctl("stats")
         assert 0 == result.returncode

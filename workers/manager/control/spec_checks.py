@@ -7,12 +7,13 @@ from typing import Final, NamedTuple
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.lifecycle import dependencies, health_checks
-from swarmd.api.networking import proxy_settings
+from swarmd.api.networking import listening, proxy_settings
 from swarmd.api.runtime import images, replica_data
 from swarmd.api.settings import option_support, options
 from swarmd.errors import FailedPreconditionError, UnimplementedError
 from swarmd.store import WriteTx
 from workers.manager.common.ipam import drivers
+from workers.manager.common.placement import hosts
 from workers.manager.control import (
     domain_checks,
     port_checks,
@@ -76,6 +77,23 @@ def _ingress(change: Change) -> None:
         )
 
 
+def _bind_addresses(change: Change) -> None:
+    """Refuse an address on the Docker Engines' networks, once a change affects ports or tasks."""
+    spec, old = change.spec, change.old
+    bound = listening.restricted(spec.annotations)
+    is_same = old and (old.task, listening.restricted(old.annotations)) == (spec.task, bound)
+    if not bound or is_same or images.is_host(spec.task.container.image):
+        return
+    service = api.Service(spec=spec, endpoint=change.stored.endpoint if change.stored else None)
+    if hosts.service_driver(change.tx, service) == networks.OVERLAY:
+        port, address = min(bound.items())
+        raise FailedPreconditionError(
+            f"{spec.annotations.name} uses a network of the Docker Engine nodes, which would open"
+            f" port {port} on all addresses instead of {address}: remove the address, or run the"
+            f" service on swarmd nodes, with networks that have {networks.CARRIER}=nodes"
+        )
+
+
 def _identity(change: Change) -> None:
     spec, old = change.spec, change.old or change.spec
     if list(spec.networks) != list(old.networks) and list(spec.task.networks) == list(
@@ -125,6 +143,7 @@ CHECKS: Final = (
     Check(_ports),
     Check(lambda c: socket_checks.check_conflicts(c.tx, c.spec, c.old)),
     Check(_ingress),
+    Check(_bind_addresses, in_rollback=False),
     Check(lambda c: references.check_secrets_exist(c.tx, c.spec.task.container)),
     Check(lambda c: references.check_secret_variables(c.tx, c.spec)),
     Check(lambda c: references.check_configs_exist(c.tx, c.spec.task.container)),

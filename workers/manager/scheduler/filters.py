@@ -12,7 +12,8 @@ from functools import lru_cache
 from typing import Final
 
 from swarmd import api
-from swarmd.api import networks
+from swarmd.api import networks, tasks
+from swarmd.api.networking import listening
 from swarmd.api.runtime import confinement, images, log_drivers, task_logs
 from swarmd.api.scheduling import pairs
 from swarmd.api.scheduling.engines import EngineKind, engine_of
@@ -66,6 +67,7 @@ def named_filters(
         "engine": _engine(task),
         "version": _version(task),
         "sandbox": _sandbox(task),
+        "bind address": _bind_address(task),
         "constraint": _constraints(task),
         "platform": _platform(task),
         "host port": _host_ports(demand),
@@ -265,6 +267,19 @@ def _sandbox(task: api.Task) -> Filter | None:
         lambda node: not confinement.why_unsupported(node.node, level),
         "cannot enforce the sandbox or mounts on {}",
         level,
+    )
+
+
+def _bind_address(task: api.Task) -> Filter | None:
+    """Reject Docker Engines, unless a service from before 0.9.0 is on one of their networks."""
+    if not listening.restricted(task.service_annotations) or tasks.is_host_process(task):
+        return None
+    if pairs.task_driver(task) == networks.OVERLAY:
+        return None
+    return Filter(
+        lambda node: not networks.has_docker_overlay(node.node),
+        "Docker Engine would ignore the address of a published port on {}",
+        "bind address",
     )
 
 

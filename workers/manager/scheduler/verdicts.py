@@ -256,6 +256,7 @@ _DETAILS: Final[Mapping[str, Callable[[Query, NodeInfo], str]]] = {
     "engine": _explain_engine,
     "version": _explain_version,
     "sandbox": _explain_sandbox,
+    "bind address": lambda _query, _node: "Docker Engine opens a port on all addresses",
     "constraint": _explain_constraints,
     "platform": _explain_platform,
     "host port": _explain_host_ports,

@@ -19,7 +19,7 @@ from swarmd.api.settings import cluster_warnings, option_support, service_warnin
 from swarmd.features.docker_json.services import SERVICE, STATUS, read_service
 from swarmd.features.docker_json.tables import JsonObject, to_json
 from workers.web.cluster import Cluster
-from workers.web.engine_api import queries
+from workers.web.engine_api import protections, queries
 from workers.web.engine_api.adaptation import adapt, adapt_stack_process
 from workers.web.engine_api.networks import find_for_service
 from workers.web.http.messages import (
@@ -156,6 +156,8 @@ async def update(call: Call) -> Response:
     cluster = await call.cluster()
     spec = read_service(body, call.warnings)
     service = await cluster.find("service", call.params["id"])
+    if rollback == "none":
+        protections.preserve(spec, service.spec)
     await _prepare(call, spec, service.spec)
     _set_credentials(spec, service, call.request.headers.get(_AUTHORIZATION, ""), source)
     keep_stored_form(spec, service.spec)

@@ -71,11 +71,9 @@ def test_unusable_bind_address_causes_a_warning():
         return result
 
     ports = ["10.0.0.9:80:80", "10.9.9.9:81:81", "127.0.0.1:82:82", "eth7:83:83"]
-    native, engine = node(networks.HOST_SUBNET, "10.0.0.0/24"), node("Network", "overlay")
+    native = node(networks.HOST_SUBNET, "10.0.0.0/24")
     (warning,) = listening.bind_warnings(spec(publish_add=ports), [native])
     assert "port 81/tcp is not open on any node: no node is on a network with 10.9.9.9" == warning
-    first, *_ = listening.bind_warnings(spec(publish_add=ports), [native, engine])
-    assert "Docker Engine nodes open port 80/tcp on all addresses, not only on 10.0.0.9" == first
     assert [] == list(listening.bind_warnings(spec(publish_add=ports), [api.Node()])), (
         "the node reports no subnets"
     )

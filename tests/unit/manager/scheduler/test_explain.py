@@ -205,7 +205,7 @@ async def test_every_filter_has_its_detail():
     filters = named_filters(
         task, node_set.demand(task), node_set.volumes, {task.networks[0].network.id}
     )
-    assert set(verdicts._DETAILS) == {*filters, "pin", "version", "sandbox"}
+    assert set(verdicts._DETAILS) == {*filters, "pin", "version", "sandbox", "bind address"}
 
 
 async def test_identical_pending_tasks_share_one_explanation(store):

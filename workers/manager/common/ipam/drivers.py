@@ -17,6 +17,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import networks
+from swarmd.api.networking import listening
 from swarmd.api.runtime import images
 from swarmd.api.settings import kinds
 from swarmd.errors import InvalidArgumentError
@@ -127,6 +128,8 @@ def choose_ingress(tx: ReadTx, service: api.Service) -> api.Network | None:
     needed = _required_drivers(tx, service.spec)
     if not needed and current.isdisjoint(network.id for network in ingress):
         needed = set(available_drivers(tx))  # an ingress network outlives the nodes of its driver
+        if listening.restricted(service.spec.annotations):
+            needed = {networks.NODES}
 
     def rank(network: api.Network) -> tuple[bool, bool, bool]:
         driver = networks.driver(network)

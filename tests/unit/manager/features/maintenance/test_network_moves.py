@@ -238,3 +238,13 @@ async def test_only_the_unused_ingress_network_can_be_removed(swarm):
         await swarm.store.update(lambda tx: _remove(tx, used))
     await swarm.store.update(lambda tx: _remove(tx, "ingress"))
     assert swarm.network("ingress") is None
+
+
+@pytest.mark.parametrize("mode", [api.PortConfig.INGRESS, api.PortConfig.HOST])
+async def test_port_with_an_address_stays_off_the_engines(swarm, mode):
+    await swarm.join("c-swarmd")
+    service = container("web", replicas=None, port=80)
+    service.spec.endpoint.ports[0].publish_mode = mode
+    service.spec.annotations.labels["swarmd.listen"] = "80/tcp=127.0.0.1"
+    await swarm.settle()
+    assert swarm.serving(await swarm.deploy(service)) == ["c-swarmd"]
