@@ -30,10 +30,8 @@ def test_upgrade_and_rollback() -> None:
         old = install_release(check_out("0b20e5c0", node.root / "source"), node.root / "old")
         node.use(old)
         node.start()
-        plain = User(node, "games").grant(
-            "deployer", "--stack=games", "--run-as=www-data", "--no-private-network"
-        )
-        flags = ("--stack=mail", "--run-as=www-data", "--max-replicas=1", "--no-private-network")
+        plain = User(node, "games").grant("deployer", "--stack=games", "--run-as=www-data")
+        flags = ("--stack=mail", "--run-as=www-data", "--max-replicas=1")
         result = User(node, "root").ctl("role", "grant", "deployer", "--user=mail", *flags)
         assert "needs swarmd 0.5.0 on every manager" in result.stderr
         stack = "services: {a: {image: host, user: www-data, command: sleep 1000, x-swarmd: %s}}"
@@ -44,7 +42,7 @@ def test_upgrade_and_rollback() -> None:
         switch_release(node, new)
         assert "" == create(plain, "web")
         assert "--writable-path" in create(plain, "files", "--writable-path=/srv")
-        limited = User(node, "mail").grant("deployer", *flags)
+        limited = User(node, "mail").grant("deployer", *flags, "--no-private-network")
         assert "" == create(limited, "web")
 
         switch_release(node, old)

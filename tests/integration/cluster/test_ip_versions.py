@@ -11,6 +11,14 @@ import pytest
 from swarmd.state.state_dir import StateDir
 from tests.support.network.networks import NetNode, lan
 from tests.support.nodes.cluster import wait
+from tests.support.paths import ROOT
+from tests.support.versions.releases import (
+    RELEASES,
+    UpgradableNode,
+    check_out,
+    install_release,
+    switch_release,
+)
 
 IPV4_ROUTE = "ip route add default dev lan0"
 IPV6_ONLY = """
@@ -35,6 +43,10 @@ class DefaultNode(NetNode):
     def listeners(self):
         command = self.host.enter("ss", "-Hltn", "sport = 4242")
         return subprocess.check_output(command, text=True).split()[3::5]
+
+
+class UpgradableDefaultNode(DefaultNode, UpgradableNode):
+    pass
 
 
 @contextlib.contextmanager
@@ -113,6 +125,19 @@ def test_port_is_open_with_an_advertised_address_or_stored_peers():
         StateDir(manager.state_dir).remote_port_opened.unlink()  # as after a restore or an upgrade
         manager.restart()
         assert manager.listeners == ["*:4242"]
+
+
+@pytest.mark.parametrize("has_worker", [False, True])
+def test_upgrade_closes_the_port_only_on_a_single_server(has_worker):
+    with lan() as net, UpgradableDefaultNode(net.host()) as node, NetNode(net.host()) as worker:
+        source = check_out(RELEASES["0.8.0"], node.root / "source")
+        node.use(install_release(source, node.root / "old"))
+        node.start()
+        assert node.listeners == ["*:4242"]
+        if has_worker:
+            worker.join(node.address, node.worker_token)
+        switch_release(node, install_release(ROOT, node.root / "new"))
+        assert node.listeners == ["*:4242" if has_worker else "127.0.0.1:4242"]
 
 
 @pytest.mark.parametrize("setting", ["conf/all/disable_ipv6", "bindv6only"])
