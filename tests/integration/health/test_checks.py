@@ -3,6 +3,7 @@
 import os
 import shutil
 import signal
+import sys
 
 import pytest
 
@@ -15,6 +16,12 @@ from tests.support.servers.host_engine import eventually
 pytestmark = pytest.mark.timeout(240)
 State = api.TaskState
 SERVER = "touch up; exec busybox httpd -f -p 127.0.0.1:${PORT:-80}"
+PICKY_SERVER = """import os, wsgiref.simple_server as wsgi
+def app(request, respond):
+    is_known = request["HTTP_HOST"] == "shop.example" or os.path.exists("any-host")
+    respond("200 OK" if is_known else "400 Bad Request", [])
+    return []
+wsgi.make_server("127.0.0.1", int(os.environ["PORT"]), app).serve_forever()"""
 
 
 def needs(program):
@@ -61,6 +68,24 @@ async def test_other_program_on_the_port_does_not_pass(agent, own_network):
     agent.assign(server, idle)
     error = (await agent.wait(idle, lambda status: status.err)).err
     assert ("does not listen" if own_network else "another program") in error
+
+
+@pytest.mark.parametrize("daemon", ["host"], indirect=True)
+async def test_status_400_names_health_host_before_and_after_the_verdict(agent):
+    server = f"exec {sys.executable} -c '{PICKY_SERVER}'"
+    starting, failing, named = (
+        agent.task(server, port="auto", health_http="/", **options)
+        for options in ({}, {}, {"health_host": "shop.example"})
+    )
+    failing.spec.container.healthcheck.start_period.FromSeconds(2)
+    agent.assign(starting, failing, named)
+    advice = "; set health_host to a name that the program accepts"
+    status = await agent.wait(starting, lambda status: status.err)
+    assert (State.STARTING, True) == (status.state, status.err.endswith(advice))
+    assert advice in (await agent.wait(failing, State.FAILED)).err
+    assert not (await agent.wait(named, State.RUNNING)).err
+    agent.path(starting, "any-host").touch()
+    assert not (await agent.wait(starting, State.RUNNING)).err
 
 
 @needs("systemd-notify")

@@ -98,6 +98,8 @@ class Result:
 
     passed: bool
     output: str = ""
+    is_advice: bool = False
+    """Whether the output names a setting to change, because waiting is unlikely to help."""
 
 
 def apply_result(health: Health, check: HealthCheck, result: Result, age: float) -> Health:

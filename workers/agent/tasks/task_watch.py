@@ -157,10 +157,15 @@ class TaskWatch:
     async def _check(
         self, controller: Monitored, request: Request, seconds: float, handover: Handover
     ) -> health.Result:
-        task = await controller.processes()
+        task, trusts_unknown = await controller.processes(), handover.trusts_unknown
         if request.socket:
-            return await self._prober.check_socket(task, request, seconds, handover.trusts_unknown)
-        return await self._prober.check(task, request, seconds)
+            result = await self._prober.check_socket(task, request, seconds, trusts_unknown)
+        else:
+            result = await self._prober.check(task, request, seconds)
+        status = self._record.status
+        if result.is_advice and status.state == api.TaskState.STARTING and not status.err:
+            self._record.annotate(status.message, f"health check: {result.output}")
+        return result
 
     async def _follow_health(self, controller: Controller) -> None:
         record = self._record

@@ -40,7 +40,8 @@ class Prober:
                     client = await self._connector.connect(task, port, cleanup)
                     if not request.path:
                         return Result(passed=True)
-                    status = await _get(client, request, f"localhost:{port}")
+                    host = request.host or f"localhost:{port}"
+                    status = await _get(client, request, host)
                 await _discard_body(client)
         except TimeoutError:
             return Result(passed=False, output=f"timed out after {seconds:g}s")
@@ -54,7 +55,7 @@ class Prober:
             was_accepted = error.errno in (errno.ECONNRESET, errno.EPIPE)
             output = f"port {port}: {os.strerror(error.errno or 0)}"
             return Result(passed=was_accepted and not request.path, output=output)
-        return Result(passed=status < HTTPStatus.BAD_REQUEST, output=f"HTTP status {status}")
+        return _judge(status, host)
 
     async def check_socket(
         self, task: Processes, request: Request, seconds: float, trusts_unknown: Callable[[], bool]
@@ -72,7 +73,7 @@ class Prober:
                     if not request.path:
                         return Result(passed=True)
                     problem = f"timed out after {seconds:g}s"
-                    host = f"localhost:{request.port}" if request.port else "localhost"
+                    host = request.host or f"localhost:{request.port}".removesuffix(":0")
                     status = await _get(client, request, host)
                 await _discard_body(client)
         except TimeoutError:
@@ -83,7 +84,7 @@ class Prober:
             if is_shortage(error):
                 raise TemporaryError(f"cannot connect to the task: {error.strerror}") from error
             return Result(passed=False, output=f"socket {request.socket}: {error.strerror}")
-        return Result(passed=status < HTTPStatus.BAD_REQUEST, output=f"HTTP status {status}")
+        return _judge(status, host)
 
     async def listeners(self, task: Processes) -> ownership.Listeners:
         return await asyncio.to_thread(ownership.listeners, task)
@@ -93,10 +94,18 @@ class Prober:
         return await asyncio.to_thread(ownership.has_exclusive_resource, task)
 
 
-async def _get(client: socket.socket, request: Request, default_host: str) -> int:
+def _judge(status: int, host: str) -> Result:
+    output = f"HTTP status {status}"
+    if status == HTTPStatus.BAD_REQUEST:  # as from Django, for a name outside ALLOWED_HOSTS
+        output += f" for the host {host}; set health_host to a name that the program accepts"
+        return Result(passed=False, output=output, is_advice=True)
+    return Result(passed=status < HTTPStatus.BAD_REQUEST, output=output)
+
+
+async def _get(client: socket.socket, request: Request, host: str) -> int:
     """Send a request and return the status code."""
     loop, http = asyncio.get_running_loop(), h11.Connection(h11.CLIENT, _MAX_HEAD_BYTES)
-    headers = [("Host", request.host or default_host), *_HEADERS]
+    headers = [("Host", host), *_HEADERS]
     if request.is_forwarded:
         headers.append(("X-Forwarded-Proto", "https"))
     head = h11.Request(method="GET", target=request.path, headers=headers)
