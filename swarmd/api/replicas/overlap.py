@@ -51,7 +51,7 @@ RULES: Final = (
         Occasion.HUNG | Occasion.CHILDREN,
     ),
     Rule(
-        "It has a sandbox and a data or state directory, without `shared_data`",
+        "It has a data or state directory, without `shared_data`",
         lambda own: own.locks_data,
         Occasion.START_FIRST,
     ),

@@ -42,13 +42,8 @@ class Traits:
 
     @property
     def locks_data(self) -> bool:
-        """Whether the node keeps the replica's other tasks out of its directories.
-
-        A server such as PostgreSQL protects its data with a file that contains its PID, which
-        cannot detect a server in another PID namespace.
-        """
-        is_private = self.has(OWN_DIRECTORY) and not self.has(Trait.SHARES_DATA)
-        return is_private and self.has(Trait.SANDBOX)
+        """Whether the node keeps the replica's other tasks out of its directories."""
+        return self.has(OWN_DIRECTORY) and not self.has(Trait.SHARES_DATA)
 
 
 def of_task(task: api.Task) -> Traits:

@@ -709,8 +709,8 @@ class ServiceOptions:
         "swarmd.shared-data",
         option_types.BOOLEAN,
         Scope.PROCESS,
-        "Let a replica's old and new sandboxed task use its data and state directories at the same"
-        " time, as start-first requires; unsafe for PostgreSQL",
+        "Let a replica's old and new task use its data and state directories at the same time,"
+        " as start-first requires; unsafe for PostgreSQL",
         default="false",
         example="true",
         traits=Trait.SHARES_DATA,

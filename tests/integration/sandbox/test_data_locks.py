@@ -1,4 +1,4 @@
-"""A node never gives a sandboxed replica's data directory to two tasks at once."""
+"""A node never gives a replica's data directory to two tasks at once."""
 
 import os
 import signal
@@ -65,8 +65,9 @@ def test_recreated_service_waits_across_an_agent_restart(node, create, old_flag,
     assert "events\n" == new.shell("ls $DATA_DIRECTORY", flags=["--one-off"])
 
 
-def test_canary_and_restart_stop_first(node, create):
-    flags = ("--sandbox", "--data-directory", "--replicas=2", *START_FIRST)
+@pytest.mark.parametrize("sandbox", ["--sandbox", "--no-sandbox"])
+def test_canary_and_restart_stop_first(node, create, sandbox):
+    flags = (sandbox, "--data-directory", "--replicas=2", *START_FIRST)
     service = create(*flags, command=COMMAND)
     node.settled(service.id)
     ctl(node, "service", "update", "--canary=1", "--env-add=A=1", service.id)

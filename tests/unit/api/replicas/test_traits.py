@@ -44,8 +44,9 @@ def test_every_option_declares_its_traits():
         (spec({"replicated_job": {}}), ALONE),
         (spec({"task": BIND}), ALONE),
         (spec(writable_path="/srv"), ALONE),
-        (spec(state_directory="db"), ALONE),
-        (spec(data_directory="true"), ALONE),
+        (spec(state_directory="db"), f"{ALONE} START_FIRST"),
+        (spec(data_directory="true"), f"{ALONE} START_FIRST"),
+        (spec(data_directory="true", shared_data="true"), "BY_DEFAULT"),
         (spec(data_directory="true", sandbox="true"), f"{ALONE} START_FIRST"),
         (spec(data_directory="true", sandbox="true", shared_data="true"), "BY_DEFAULT"),
         (spec({"task": BIND | {"placement": {"max_replicas": 1}}}), f"{ALONE} START_FIRST"),
@@ -98,9 +99,10 @@ def test_hung_task_is_replaced_only_in_a_long_grace_period(grace, volumes, expec
     assert overlap.allows_early_replacement(task) is expected
 
 
-def test_lock_needs_one_sandbox_and_two_users_of_the_data():
-    plain, data = traits.task_of(spec()), traits.task_of(spec(data_directory="true"))
-    locked, one_off = (traits.task_of(spec(data_directory="true", sandbox="true")) for _ in "ab")
+def test_lock_needs_two_users_of_the_data_and_one_that_does_not_share_it():
+    plain = traits.task_of(spec())
+    data = traits.task_of(spec(data_directory="true", shared_data="true"))
+    locked, one_off = (traits.task_of(spec(data_directory="true")) for _ in "ab")
     one_off.annotations.labels["swarmd.one-off"] = "service"
     pairs = (locked, data), (data, data), (locked, plain), (locked, one_off), (one_off, locked)
     assert [overlap.share_lock(*pair) for pair in pairs] == [True, False, False, False, False]

@@ -266,7 +266,7 @@ async def test_delay_is_dropped_if_the_clock_went_back_by_more_than_any_backoff(
 DATA = {"swarmd.data-directory": "true"}
 SANDBOX = {"swarmd.sandbox": "true"}
 STATE = {"swarmd.state-directory": "db"}
-SHARED = DATA | SANDBOX | {"swarmd.shared-data": "true"}
+SHARED = DATA | {"swarmd.shared-data": "true"}
 
 
 @MODES
@@ -277,7 +277,7 @@ SHARED = DATA | SANDBOX | {"swarmd.shared-data": "true"}
         (STATE | SANDBOX, STATE | SANDBOX, False),
         (DATA, DATA | SANDBOX, False),
         (DATA | SANDBOX, DATA, False),
-        (DATA, DATA, True),
+        (DATA, DATA, False),
         (SANDBOX, SANDBOX, True),
         (SHARED, SHARED, True),
     ],
