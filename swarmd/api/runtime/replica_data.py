@@ -4,6 +4,7 @@ A directory belongs to a replica name, SERVICE.SLOT, so a new service with the s
 Named data is the directory NAME.1, so a service can also name the data of another or former one.
 """
 
+from collections.abc import Iterable
 from typing import Final
 
 from swarmd import api
@@ -111,6 +112,19 @@ def mark(spec: api.ServiceSpec) -> None:
         options.set_option(spec, option, NAMED_DATA)
     elif spec.annotations.labels.get(option.label) == NAMED_DATA:
         options.set_option(spec, option, "")
+
+
+def followed_user(spec: api.ServiceSpec, others: Iterable[api.ServiceSpec]) -> str | None:
+    """Return the user who must own the files of a `data_from` job, or None if there is none."""
+    followed = options.of_service(spec).data_from
+    if not (followed and images.is_host(spec.task.container.image)):
+        return None
+    name = split(followed)[0]
+    for other in sorted(others, key=lambda item: item.annotations.name != name):
+        is_owner = name in (other.annotations.name, base_name(other))
+        if is_owner and images.is_host(other.task.container.image):
+            return other.task.container.user
+    return None
 
 
 def check_spec(spec: api.ServiceSpec) -> None:

@@ -8,10 +8,10 @@ from swarmd import api
 from swarmd.api import labels
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.networking import routing_mesh
-from swarmd.api.runtime import images, secret_env
+from swarmd.api.runtime import images, replica_data, secret_env
 from swarmd.api.scheduling.placement_keys import find_mistakes
 from swarmd.api.settings import options, service_warnings
-from swarmd.api.settings.spec_defaults import Setting
+from swarmd.api.settings.spec_defaults import USER, Setting
 from swarmd.common.text import NAME, NAME_RULE
 from swarmd.ctl.compose import ignored
 from swarmd.ctl.compose.dependencies import resolve_dependencies
@@ -96,6 +96,7 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
             merged = {**in_stack, **options.of_service(spec).depends_on}
             spec.annotations.labels[labels.DEPENDS_ON] = dependencies.to_label(merged)
     _run_awaited_once(services)
+    _inherit_users(services, defaulted)
     secrets = payload_specs("secret", name, project, context)
     for key in graph.order:
         _check_secret_variables(services[f"{name}_{key}"], secrets, ("services", key))
@@ -128,6 +129,22 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
             ),
         ),
     )
+
+
+def _private_files(project: Project, context: LoadContext) -> tuple[Path, ...]:
+    """Return the files that a project declares as secrets or env files."""
+    secrets = project.section("secrets").values()
+    return *project.env_files, *(context.path(item["file"]) for item in secrets if "file" in item)
+
+
+def _inherit_users(
+    services: dict[str, api.ServiceSpec], defaulted: dict[str, list[Setting]]
+) -> None:
+    """Run each `data_from` job without a user as its service's. No stack keeps this default."""
+    for name, spec in services.items():
+        if not USER.read(spec) and (user := replica_data.followed_user(spec, services.values())):
+            USER.write(spec, user)
+            defaulted[name].append(USER._replace(name="followed_user"))
 
 
 def _run_awaited_once(services: dict[str, api.ServiceSpec]) -> None:

@@ -1,6 +1,7 @@
 """What deployments report about data, and how it follows a rename."""
 
 import json
+import os
 
 import pytest
 
@@ -104,3 +105,20 @@ def test_scaling_behind_one_port_names_the_directories(one):
     assert "s_web.2 will serve the same port" in one.ctl("service", "scale", "s_web=2").stderr
     assert "s_web.2 stays behind on one" in deploy(one, "s", "--dry-run", web=web)
     assert "s_web.2 are kept, but no longer" in one.ctl("service", "scale", "s_web=1").stderr
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="requires root")
+def test_job_runs_as_the_owner_of_the_data_that_it_follows(one):
+    def job(name, **keys):
+        command = ["sh", "-c", f'touch "$$DATA_DIRECTORY/{name}"']
+        return program(name, JOB, data_from="db") | {"command": command, **keys}
+
+    one.root.chmod(0o711)
+    db = program("a") | {"user": "nobody"}
+    deploy(one, "u", db=db, plain=job("plain"), own=job("own", user="root"))
+    flags = ("--name=u-flags", "--mode=replicated-job", "--data-from=u_db")
+    ctl(one, "service", "create", *flags, "host", "sh", "-c", 'touch "$DATA_DIRECTORY/flags"')
+    owners = {path.name: path.owner() for path in directory(one, "u_db").iterdir()}
+    assert {"starts": "nobody", "plain": "nobody", "flags": "nobody", "own": "root"} == owners
+    ctl(one, "service", "rm", "u-flags")
+    ctl(one, "stack", "rm", "--delete-data", "u")

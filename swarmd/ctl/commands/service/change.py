@@ -100,6 +100,13 @@ async def create(
     return status
 
 
+async def follow_user(control: Control, spec: api.ServiceSpec) -> None:
+    """Run a `data_from` job as the user of its service, if that exists."""
+    others = [service.spec for service in await list_all(control, "service")]
+    if (user := replica_data.followed_user(spec, others)) is not None:
+        spec.task.container.user = user
+
+
 async def resolve_references(
     control: Control, spec: api.ServiceSpec, flags: dict[str, Any]
 ) -> None:
@@ -111,6 +118,8 @@ async def resolve_references(
         remove_references(spec, kind, flags.get(f"{kind}_rm", ()))
         await add_references(control, spec, kind, flags.get(f"{kind}_add", ()))
     await match_secret_variables(control, spec)
+    if flags.get("data_from") and not spec.task.container.user:
+        await follow_user(control, spec)
     if any(flags.get(name) for name in ("publish_add", "network_add", "network", "domains")):
         # The manager also needs the reports, to accept the networks of a host process.
         members = await wait_for_reports(lambda: list_all(control, "node"))
