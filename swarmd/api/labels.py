@@ -20,6 +20,12 @@ STARTED_BY: Final = "swarmd.started-by"
 ENV_FILE_NAMES: Final = "swarmd.env-file-names"
 """On such a service: the comma-separated names of the variables that `--env-file` has set."""
 
+OMITTED_FILES: Final = "artifact.swarmd.omitted-files"
+"""On a service: a JSON list of the secrets and env files that its artifact leaves out.
+
+It is outside the reserved prefix, under which older managers refuse a deployer's unknown labels.
+"""
+
 FILES_NODE: Final = "swarmd.files-node"
 """On a service: the ID of the node on which its first deployment found its bind mounts."""
 

@@ -79,6 +79,34 @@ def _release(service: api.Annotations, container: api.ContainerSpec) -> Release 
     return Release(values.artifact, setup, container.user, inputs, stack, writable_paths(values))
 
 
+def with_artifact_of(spec: api.ServiceSpec, stored: api.ServiceSpec) -> api.ServiceSpec:
+    """Return a copy of the spec with the artifact of a stored one."""
+    result = api.ServiceSpec()
+    result.CopyFrom(spec)
+    omitted = stored.annotations.labels.get(labels.OMITTED_FILES, "")
+    set_artifact(result, options.of_service(stored).artifact, omitted)
+    return result
+
+
+def is_same_process(spec: api.ServiceSpec, stored: api.ServiceSpec) -> bool:
+    """Return whether two specs run the same program from the same release."""
+    has_same_options = options.task_settings(spec) == options.task_settings(stored)
+    return has_same_options and spec.task.container == stored.task.container
+
+
+def set_artifact(spec: api.ServiceSpec, source: Source | None, omitted_files: str) -> None:
+    options.set_option(spec, options.OPTIONS["artifact"], str(source or ""))
+    spec.annotations.labels.pop(labels.OMITTED_FILES, None)
+    if omitted_files:
+        spec.annotations.labels[labels.OMITTED_FILES] = omitted_files
+
+
+def is_read_only(values: options.ServiceOptions) -> bool:
+    """Return whether a task has a release that it cannot write to."""
+    is_protected = values.artifact_read_only or values.sandbox or values.artifact_writable
+    return bool(values.artifact and is_protected)
+
+
 def writable_paths(values: options.ServiceOptions) -> tuple[str, ...]:
     """Return the writable directories in order, without those that are inside another."""
     paths = sorted(set(values.artifact_writable))

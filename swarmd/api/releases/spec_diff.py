@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 
 from swarmd import api
 from swarmd.api import defaults, times
-from swarmd.api.labels import IMAGE_TAG, KEPT_DEFAULTS, STACK_IMAGE
+from swarmd.api.labels import IMAGE_TAG, KEPT_DEFAULTS, OMITTED_FILES, STACK_IMAGE
 from swarmd.api.settings import options
 from swarmd.common import masking
 
@@ -130,8 +130,8 @@ def _compare_labels(
     for change in _compare_maps("container label" if of_container else "label", old, new):
         if option := options.BY_LABEL.get(change.key):
             yield change._replace(setting=option.name, key="")
-        elif change.key not in (STACK_IMAGE, IMAGE_TAG, KEPT_DEFAULTS):  # they repeat settings
-            yield change
+        elif change.key not in (STACK_IMAGE, IMAGE_TAG, KEPT_DEFAULTS, OMITTED_FILES):
+            yield change  # those only repeat other settings
 
 
 def _compare_references(kind: str, old: Any, new: Any) -> Iterator[Difference]:

@@ -2,9 +2,10 @@
 
 import asyncio
 import hashlib
+import json
 import sys
 import time
-from collections.abc import AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -13,6 +14,7 @@ from typing import Final, Self
 import click
 
 from swarmd import api
+from swarmd.api.labels import OMITTED_FILES
 from swarmd.api.releases import artifacts
 from swarmd.api.releases.artifact_sources import UPLOAD, Source, parse_directory
 from swarmd.api.settings import option_support, options
@@ -22,6 +24,7 @@ from swarmd.ctl.client.image_digests import SpecChange
 from swarmd.ctl.client.references import add_references
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable
+from swarmd.ctl.output.words import listed
 from swarmd.errors import SwarmError, UnavailableError, UnimplementedError
 from swarmd.features.artifacts import limits
 
@@ -38,28 +41,56 @@ _REFUSAL_SECONDS: Final = 5.0
 _MAX_LISTED_PATHS: Final = 10
 
 
+FindUnchanged = Callable[[api.ServiceSpec], Iterable[api.ServiceSpec]]
+"""Returns the stored specs whose process a new spec leaves as it is, unless its files differ."""
+
+
 async def resolve_artifact_flags(
-    control: Control, spec: api.ServiceSpec, current: api.ServiceSpec | None
+    control: Control,
+    spec: api.ServiceSpec,
+    current: api.ServiceSpec | None,
+    env_files: Iterable[str] = (),
 ) -> None:
-    """Make the secret reference match `--artifact-secret`, and pin the artifact."""
+    """Make the secret reference match `--artifact-secret`, and pin the artifact.
+
+    It omits the env files, and the files that the service's last artifact has omitted.
+    """
     name = options.of_service(spec).artifact_secret
     if name != ("" if current is None else options.of_service(current).artifact_secret):
         artifacts.remove_secret_reference(spec.task.container)
     if name and artifacts.secret_reference(spec.task.container) is None:
         reference = (f"source={name}", f"target={artifacts.SECRET_TARGET}")
         await add_references(control, spec, "secret", [reference])
-    await pin_artifacts(control, [(spec, current)])
+    private = list(map(Path, env_files))
+    if (source := options.of_service(spec).artifact) and source.is_local:
+        root, _ = _split_directory(source.location)
+        omitted = spec.annotations.labels.get(OMITTED_FILES, "[]")
+        with suppress(ValueError, TypeError):  # any client can change the label
+            private += (root / name for name in json.loads(omitted))
+
+    def find_unchanged(new: api.ServiceSpec) -> Iterator[api.ServiceSpec]:
+        if current and artifacts.is_same_process(artifacts.with_artifact_of(new, current), current):
+            yield current
+
+    await pin_artifacts(control, [(spec, current)], private, find_unchanged)
 
 
 async def pin_artifacts(
-    control: Control, changes: Iterable[SpecChange], *, upload: bool = True
+    control: Control,
+    changes: Iterable[SpecChange],
+    private_files: Sequence[Path],
+    find_unchanged: FindUnchanged,
+    *,
+    upload: bool = True,
 ) -> None:
     """Pin the artifact of each new spec, or raise SwarmError.
 
+    An unchanged service keeps its artifact, even if that has files which a new one would omit.
     Without `upload`, nothing new is stored on the manager. A deployer must still send the files
     of an artifact that only other stacks use.
     """
     pinned: dict[tuple[Source, str], Source] = {}
+    packages: dict[Source, _Package] = {}
     for spec, current in changes:
         artifacts.check_host_process(spec)
         if (source := options.of_service(spec).artifact) is None:
@@ -69,10 +100,15 @@ async def pin_artifacts(
         if source.is_url and reference and not secret_id:
             continue  # a dry run has not created the secret
         old = None if current is None else options.of_service(current).artifact
-        if (source, secret_id) not in pinned and source != old:
-            with _name_errors(source):
-                pinned[source, secret_id] = await _pin(control, source, secret_id, old, upload)
-        options.set_option(spec, _OPTION, str(pinned.get((source, secret_id), source)))
+        with _name_errors(source):
+            if source.is_local:
+                if source not in packages:
+                    packages[source] = _Package(control, source, private_files, upload=upload)
+                await packages[source].pin(spec, find_unchanged(spec))
+            else:
+                if (source, secret_id) not in pinned and source != old:
+                    pinned[source, secret_id] = await _pin(control, source, secret_id, old)
+                options.set_option(spec, _OPTION, str(pinned.get((source, secret_id), source)))
         if source.is_local and "#" in source.location:  # only now known to name a directory
             await option_support.check_managers(control.api.ListNodes, spec, current)
 
@@ -97,11 +133,7 @@ def _name_errors(source: Source) -> Iterator[None]:
         ) from error
 
 
-async def _pin(
-    control: Control, source: Source, secret_id: str, old: Source | None, upload: bool
-) -> Source:
-    if source.is_local:
-        return await _pin_local(control, source, upload=upload)
+async def _pin(control: Control, source: Source, secret_id: str, old: Source | None) -> Source:
     if source.digest:
         found = await _find_upload(control, source.digest)  # an older manager fails here
         if found.needs_supply and source.is_url:
@@ -151,41 +183,82 @@ def _check_digest(source: Source, digest: str) -> None:
         )
 
 
-async def _pin_local(control: Control, source: Source, *, upload: bool) -> Source:
-    from swarmd.features.artifacts.pack import LocalArtifact  # noqa: PLC0415 - deferred for startup time
+class _Package:
+    """A local source, which is read and uploaded once for all services that name it."""
 
-    path, directory = _split_directory(source.location)
-    name = Source(str(path)).name
-    local, content_hash = await asyncio.to_thread(LocalArtifact, path), hashlib.sha256()
-    if ignored := await asyncio.to_thread(local.ignored_by_git):
-        _warn(source, _describe_ignored(ignored))
-    for database in (await asyncio.to_thread(local.databases))[:_MAX_LISTED_PATHS]:
-        _warn(source, _describe_database(database))
-    async for data in _read(local, f"Reading {name}"):
-        content_hash.update(data)
-    digest = content_hash.hexdigest()
-    _check_digest(source, digest)
-    found = await _find_upload(control, digest)
-    if not found.exists and (upload or found.needs_supply):
-        await _upload(control, local, name, digest)
-    return Source(f"{UPLOAD}{name}", digest, directory)
+    def __init__(
+        self, control: Control, source: Source, private_files: Sequence[Path], *, upload: bool
+    ) -> None:
+        self._control = control
+        self._source = source
+        self._private_files = private_files
+        self._uploads = upload
+        self._path, self._directory = _split_directory(source.location)
+        self._name = Source(str(self._path)).name
+        self._versions: dict[bool, tuple[LocalArtifact, Source]] = {}
+        self._stored: set[Source] = set()
+
+    async def pin(self, spec: api.ServiceSpec, unchanged: Iterable[api.ServiceSpec]) -> None:
+        """Keep a stored spec's artifact if it has these files. Otherwise refuse likely secrets."""
+        for stored in unchanged:
+            if await self._keep(options.of_service(stored).artifact):
+                spec.CopyFrom(artifacts.with_artifact_of(spec, stored))
+                return
+        local, pinned = await self._pack(omits=True)
+        if secrets := await asyncio.to_thread(local.secrets):
+            raise SwarmError(_describe_ignored(secrets, "Git ignores and that may contain secrets"))
+        await self._store(local, pinned)
+        artifacts.set_artifact(spec, pinned, json.dumps(local.omitted) if local.omitted else "")
+
+    async def _keep(self, old: Source | None) -> bool:
+        local, pinned = await self._pack(omits=True)
+        if pinned != old and local.has_omissions:  # Versions before 0.9.0 omitted nothing.
+            with suppress(limits.ArtifactError, OSError):  # as for a virtual environment's links
+                local, pinned = await self._pack(omits=False)
+        if pinned == old:
+            await self._store(local, pinned)
+        return pinned == old
+
+    async def _pack(self, *, omits: bool) -> tuple["LocalArtifact", Source]:
+        from swarmd.features.artifacts.pack import LocalArtifact  # noqa: PLC0415 - deferred for startup time
+
+        if omits not in self._versions:
+            local = await asyncio.to_thread(
+                LocalArtifact, self._path, self._private_files, omits=omits
+            )
+            content_hash = hashlib.sha256()
+            async for data in _read(local, f"Reading {self._name}"):
+                content_hash.update(data)
+            pinned = Source(f"{UPLOAD}{self._name}", content_hash.hexdigest(), self._directory)
+            self._versions[omits] = local, pinned
+        return self._versions[omits]
+
+    async def _store(self, local: "LocalArtifact", pinned: Source) -> None:
+        if pinned in self._stored:
+            return
+        self._stored.add(pinned)
+        if ignored := await asyncio.to_thread(local.ignored_by_git):
+            _warn(self._source, _describe_ignored(ignored, "Git ignores"))
+        for database in (await asyncio.to_thread(local.databases))[:_MAX_LISTED_PATHS]:
+            _warn(self._source, _describe_database(database))
+        _check_digest(self._source, pinned.digest)
+        found = await _find_upload(self._control, pinned.digest)
+        if not found.exists and (self._uploads or found.needs_supply):
+            await _upload(self._control, local, self._name, pinned.digest)
 
 
-def _describe_ignored(paths: list[str]) -> str:
+def _describe_ignored(paths: list[str], kind: str) -> str:
     paths = sorted(paths, key=lambda path: (path.rstrip("/").count("/"), path))
-    names = ", ".join(paths[:_MAX_LISTED_PATHS])
-    if len(paths) > _MAX_LISTED_PATHS:
-        names += f" and {len(paths) - _MAX_LISTED_PATHS} more"
-    return (
-        f"includes files that Git ignores: {names}. In .swarmdignore, add a line such as"
-        f' "{paths[0]}" to leave them out, or "!{paths[0]}" to ship them without this warning'
+    return printable(
+        f"includes files that {kind}: {listed(paths, _MAX_LISTED_PATHS)}. In .swarmdignore, add a"
+        f' line such as "{paths[0]}" to leave them out, or "!{paths[0]}" to ship them'
     )
 
 
 def _describe_database(path: str) -> str:
     return (
-        f"includes the SQLite database {path}, and the next release loses what the program writes"
-        f' to it. Keep it in a data directory (x-swarmd: data_directory), or add "!{path}" to'
+        f"includes the SQLite database {path}, but a release keeps no changes to its"
+        f' files. Keep it in a data directory (x-swarmd: data_directory), or add "!{path}" to'
         " .swarmdignore if the program only reads it"
     )
 

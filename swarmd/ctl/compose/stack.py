@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Final
 
 from swarmd import api
@@ -51,6 +52,8 @@ class Stack:
     """The services that have a `build` section."""
     defaulted: dict[str, list[Setting]] = field(default_factory=dict)
     """For each service, the settings that its files leave to a default."""
+    private_files: tuple[Path, ...] = ()
+    """The files of secrets and variables, which no artifact contains."""
 
 
 def build_stack(name: str, project: Project, context: LoadContext) -> Stack:
@@ -117,6 +120,7 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
         defaulted=defaulted,
         placeholders=project.placeholders(),
         built=frozenset(f"{name}_{key}" for key in graph.order if has_build(key, project)),
+        private_files=_private_files(project, context),
         notices=(
             *project.notices,
             *graph.notices,

@@ -89,8 +89,9 @@ class StartFlags:
             )
         self._variables = _parse_variables(flatten(flags.pop("env", ())))
         self._from_files: dict[str, str] | None = None
-        if paths := flags.pop("env_file", ()):
-            found = file_variables.read(paths, prefers_files=True)
+        self._env_files = flags.pop("env_file", ())
+        if self._env_files:
+            found = file_variables.read(self._env_files, prefers_files=True)
             self._from_files = {
                 key: new_program.literal(text) for key, text in found.values.items()
             }
@@ -125,7 +126,7 @@ class StartFlags:
         if is_new_calendar and not spec_defaults.TIME_ZONE.read(spec):
             raise click.UsageError("This server's time zone has no name: add --schedule-timezone.")
         with reporting_call_errors():
-            asyncio.run(_resolve(settings, spec, None if is_new else base, flags))
+            asyncio.run(_resolve(settings, spec, None if is_new else base, flags, self._env_files))
         for warning in service_warnings.of_spec(spec):
             warn_wrapped(warning)
         return cast("Spec", json_format.MessageToDict(spec, preserving_proto_field_name=True))
@@ -199,9 +200,15 @@ def _clear_lists(spec: api.ServiceSpec, flags: dict[str, Any]) -> None:
 
 
 async def _resolve(
-    settings: Settings, spec: api.ServiceSpec, base: api.ServiceSpec | None, flags: dict[str, Any]
+    settings: Settings,
+    spec: api.ServiceSpec,
+    base: api.ServiceSpec | None,
+    flags: dict[str, Any],
+    env_files: Collection[str],
 ) -> None:
     async with connect(settings) as control:
         await change.resolve_references(control, spec, flags)
-        await resolve_artifact_flags(control, spec, base)
+        if base is None and "data_from" in flags and "user" not in flags:
+            await change.follow_user(control, spec)
+        await resolve_artifact_flags(control, spec, base, env_files)
         await change.warn_about_placement_and_ports(control, spec)

@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import hashlib
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from swarmd import api
@@ -24,7 +25,7 @@ from swarmd.api.lifecycle import manual_changes
 from swarmd.api.networking import domains
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.revisions_pb2 import GetSecretMatchRequest
-from swarmd.api.releases import canaries
+from swarmd.api.releases import artifacts, canaries
 from swarmd.api.releases.equivalence import keep_stored_form
 from swarmd.api.releases.payload_versions import base_name, next_version
 from swarmd.api.runtime import confinement, replica_data, secret_env
@@ -291,7 +292,8 @@ async def resolve_specs(
     desired = await resolve_references(stack, objects, existing, settings)
     current_specs = {name: service.spec for name, service in existing.items()}
     changes = [(spec, current_specs.get(name)) for name, spec in desired.items()]
-    await pin_artifacts(control, changes, upload=upload)
+    find_unchanged = partial(_find_unchanged, stack, existing, settings.grants)
+    await pin_artifacts(control, changes, stack.private_files, find_unchanged, upload=upload)
     changed, builds = set[str](), dict[str, local_images.Build]()
     if settings.resolve_image != "changed":
         builds = await asyncio.to_thread(local_images.find_builds, desired, existing)
@@ -299,15 +301,13 @@ async def resolve_specs(
             warn(unseen)
     for name, spec in desired.items():
         stored = current_specs.get(name, api.ServiceSpec())
-        keep_stored_form(spec, stored)
-        # If the stored spec lacks the defaults, it may be an admin's, so the manager decides.
-        if grants.with_defaults(stored, stored, settings.grants) == stored:
-            spec.CopyFrom(grants.with_defaults(spec, stored, settings.grants))
+        _complete(spec, stored, settings.grants)
         current, build = existing.get(name), builds.get(name)
         if current is not None:
             if (build and build.is_rebuilt) or stack.restarted_with[name] & changed:
                 spec.task.force_update += 1
-            spec_defaults.postpone(spec, stored, stack.defaulted.get(name, ()))
+            for running in _running_specs(current):
+                postpone_defaults(spec, running, stack)
             if current.spec != manual_changes.keep(spec, current):
                 changed.add(name)
                 canaries.only_scales(current, spec)  # fail before any service is updated
@@ -316,6 +316,38 @@ async def resolve_specs(
     for text in await asyncio.to_thread(local_images.unpushed_warnings, built):
         warn(text)
     return desired
+
+
+def _find_unchanged(
+    stack: Stack, existing: Mapping[str, api.Service], own: Sequence[Grant], spec: api.ServiceSpec
+) -> Iterator[api.ServiceSpec]:
+    for stored in _running_specs(existing.get(spec.annotations.name)):
+        trial = artifacts.with_artifact_of(spec, stored)
+        _complete(trial, stored, own)
+        postpone_defaults(trial, stored, stack)
+        if artifacts.is_same_process(trial, stored):
+            yield stored
+
+
+def postpone_defaults(spec: api.ServiceSpec, stored: api.ServiceSpec, stack: Stack) -> None:
+    """Remove the defaults that would be the only reason to replace a service's tasks."""
+    written = [item for item in stack.defaulted.get(spec.annotations.name, ()) if item.read(spec)]
+    spec_defaults.postpone(spec, stored, written)
+
+
+def _running_specs(service: api.Service | None) -> list[api.ServiceSpec]:
+    """Return the service's spec and, beside a canary, that of its other replicas."""
+    if service is None:
+        return []
+    return [service.spec, service.previous_spec] if canaries.is_active(service) else [service.spec]
+
+
+def _complete(spec: api.ServiceSpec, stored: api.ServiceSpec, own: Sequence[Grant]) -> None:
+    """Give a spec the form in which the manager would store it."""
+    keep_stored_form(spec, stored)
+    # If the stored spec lacks the defaults, it may be an admin's, so the manager decides.
+    if grants.with_defaults(stored, stored, own) == stored:
+        spec.CopyFrom(grants.with_defaults(spec, stored, own))
 
 
 async def resolve_references(

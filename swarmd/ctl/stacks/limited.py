@@ -11,8 +11,9 @@ from swarmd.api import grants
 from swarmd.api.lifecycle import manual_changes
 from swarmd.api.protos.access_pb2 import GetIdentityRequest, Grant
 from swarmd.api.protos.deployments_pb2 import GetDeploymentCheckRequest
+from swarmd.api.releases import artifacts
 from swarmd.api.releases.equivalence import keep_stored_form
-from swarmd.api.settings import option_support, options, spec_defaults
+from swarmd.api.settings import option_support, options
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_stack_objects
 from swarmd.ctl.compose.objects import LOCAL_NETWORKS
@@ -111,9 +112,11 @@ def _as_if_unchanged(
     if source and not source.is_upload:
         source = replace(source, digest="")
         is_same = old and (old.is_upload if source.is_local else replace(old, digest="") == source)
-        options.set_option(spec, options.OPTIONS["artifact"], str(old if is_same else source))
+        options.set_option(spec, options.OPTIONS["artifact"], str(source))
+        if current and is_same:
+            spec = artifacts.with_artifact_of(spec, current.spec)
     if current is None:
         return spec
     keep_stored_form(spec, current.spec)
-    spec_defaults.postpone(spec, current.spec, stack.defaulted.get(spec.annotations.name, ()))
+    deploy.postpone_defaults(spec, current.spec, stack)
     return manual_changes.keep(spec, current)

@@ -1,39 +1,40 @@
 """Find the files of a local artifact that Git ignores, such as a developer's `.env`."""
 
+import contextlib
 import functools
 import os
+import pwd
 import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from swarmd.features.artifacts.ignore_patterns import Patterns
 
 _GIT_FILE: Final = ".gitignore"
 _GIT_SECONDS: Final = 30.0
-_BUILD_OUTPUT: Final = frozenset({"node_modules", "dist", "build"})
+_BUILD_OUTPUT: Final = frozenset({"node_modules", "vendor", "site-packages", "dist", "build"})
 """Directories that Git usually ignores, but that are shipped on purpose."""
 
 
-def find(root: Path, files: Sequence[str], own: Patterns) -> list[str]:
-    """Return the outermost ignored paths that contain `files`. Directories end with a slash.
+def find(root: Path, files: Sequence[str], own: Patterns) -> dict[str, str]:
+    """Map each ignored file to its outermost ignored path. Directories end with a slash.
 
     A `!` pattern in `own` confirms that a path is meant to be shipped.
     """
-    ignored = _ask_git(root)
-    if ignored is None or all(any(path in ignored for path in _lineage(file)) for file in files):
-        is_ignored = _read_files(root, files)  # not a repository, or a build directory inside one
-    else:
-        is_ignored = ignored.__contains__
-    found: dict[str, None] = {}
+    listed = _ask_git(root)
+    is_ignored = _read_files(root, files, _top(root)) if listed is None else listed.__contains__
+    if "./" in (listed or ()) or all(any(map(is_ignored, _lineage(file))) for file in files):
+        is_ignored = _read_files(root, files, root)  # a build directory inside a repository
+    found = {}
     for file in files:
         paths = list(_lineage(file))
         start = next((index for index, path in enumerate(paths) if is_ignored(path)), None)
-        if start is None or paths[start] in found or _BUILD_OUTPUT & set(file.split("/")[:-1]):
+        if start is None or _BUILD_OUTPUT & set(file.split("/")[:-1]):
             continue
         if all(_decide(own, path) is not False for path in paths[start:]):
-            found[paths[start]] = None
-    return list(found)
+            found[file] = paths[start]
+    return found
 
 
 def _lineage(file: str) -> Iterator[str]:
@@ -58,23 +59,47 @@ def _ask_git(root: Path) -> set[str] | None:
             stdin=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
             timeout=_GIT_SECONDS,
+            **_as_owner(root),
         )
     except (OSError, subprocess.SubprocessError):
         return None
-    paths = set(os.fsdecode(output).split("\0"))
-    return None if "./" in paths else paths
+    return set(os.fsdecode(output).split("\0"))
 
 
-def _read_files(root: Path, files: Sequence[str]) -> Callable[[str], bool]:
-    """Return a test that applies the `.gitignore` files in the directory itself."""
-    names = [_GIT_FILE, *(file for file in files if file.endswith(f"/{_GIT_FILE}"))]
+def _as_owner(root: Path) -> dict[str, Any]:
+    """Return the arguments with which root runs Git as the directory's owner.
+
+    Git refuses another user's repository, and finds that user's own patterns through $HOME.
+    """
+    info = root.stat()
+    if os.geteuid() or not info.st_uid:
+        return {}
+    home, group = "/", info.st_gid
+    with contextlib.suppress(KeyError):
+        entry = pwd.getpwuid(info.st_uid)
+        home, group = entry.pw_dir, entry.pw_gid
+    environment = {"PATH": os.environ.get("PATH", os.defpath), "HOME": home}
+    return {"user": info.st_uid, "group": group, "extra_groups": (), "env": environment}
+
+
+def _top(root: Path) -> Path:
+    """Return the top of the checkout that contains the directory, or else the directory."""
+    return next((path for path in (root, *root.parents) if os.path.lexists(path / ".git")), root)
+
+
+def _read_files(root: Path, files: Sequence[str], top: Path) -> Callable[[str], bool]:
+    """Return a test that applies the `.gitignore` files inside the directory and up to `top`."""
+    prefix = "".join(f"{part}/" for part in root.relative_to(top).parts)
+    names = [parent + _GIT_FILE for parent in ("", *_lineage(prefix))]
+    names += (prefix + file for file in files if file.endswith(f"/{_GIT_FILE}"))
     by_directory = {
-        name.removesuffix(_GIT_FILE): Patterns.read(root / name)
+        name.removesuffix(_GIT_FILE): Patterns.read(top / name)
         for name in names
-        if (root / name).is_file()
+        if os.access(top / name, os.R_OK) and (top / name).is_file()
     }
 
-    def is_ignored(path: str) -> bool:
+    def is_ignored(name: str) -> bool:
+        path = prefix + name
         for directory in reversed(["", *_lineage(path.removesuffix("/"))][:-1]):
             patterns = by_directory.get(directory)
             if patterns and (ignores := _decide(patterns, path[len(directory) :])) is not None:

@@ -42,6 +42,7 @@ class _Rule(NamedTuple):
     regex: re.Pattern[str]
     ignores: bool
     only_directories: bool
+    has_wildcard: bool
 
 
 class Patterns:
@@ -60,10 +61,19 @@ class Patterns:
 
     def ignores(self, path: str, *, is_directory: bool) -> bool | None:
         """Return whether the last matching pattern ignores the path, or None if none matches."""
+        rule = self._match(path, is_directory)
+        return None if rule is None else rule.ignores
+
+    def names(self, path: str, *, is_directory: bool) -> bool:
+        """Return whether the last matching pattern has no wildcard, and so means this very path."""
+        rule = self._match(path, is_directory)
+        return rule is not None and not rule.has_wildcard
+
+    def _match(self, path: str, is_directory: bool) -> _Rule | None:
         text = os.fsencode(path).decode("latin-1") + _TERMINATOR
         for rule in reversed(self._rules):
             if (is_directory or not rule.only_directories) and rule.regex.match(text):
-                return rule.ignores
+                return rule
         return None
 
 
@@ -84,7 +94,8 @@ def _parse(line: str) -> _Rule | None:
         return None
     if regex is None or _INVALID.search(pattern):
         return None
-    return _Rule(re.compile(regex, re.DOTALL), not line.startswith("!"), line.endswith("/"))
+    ignores, has_wildcard = not line.startswith("!"), "*" in line or "?" in line
+    return _Rule(re.compile(regex, re.DOTALL), ignores, line.endswith("/"), has_wildcard)
 
 
 def _simplify(token: re.Match[str]) -> str:

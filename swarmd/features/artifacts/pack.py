@@ -4,10 +4,12 @@ The archive is sorted and uncompressed, and has no times or owners. Of the permi
 only whether a file is executable and whether it is private.
 """
 
+import functools
 import os
+import re
 import stat
 import tarfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
@@ -20,15 +22,30 @@ _ALWAYS_IGNORED: Final = frozenset({".git", ".hg", ".svn", "__pycache__"})
 _ADVICE: Final = f"list what is not needed in {IGNORE_FILE}"
 _SQLITE_HEADER: Final = b"SQLite format 3\0"
 _SQLITE_PAGE_BYTES: Final = 512  # every page size is a multiple
+_KEY: Final = re.compile(
+    rb"-----BEGIN [A-Z ]*PRIVATE KEY[A-Z ]*-----(\s|\\[rn])+([A-Za-z0-9+/]{40}|[A-Za-z-]+: )"
+    rb"|^PuTTY-User-Key-File-|^AGE-SECRET-KEY-1",
+    re.MULTILINE,
+)
+_KEY_SUFFIXES: Final = (".key", ".p12", ".pfx", ".jks", ".keystore")  # These may have no header.
+_MAX_KEY_BYTES: Final = 64 << 10
 _END: Final = bytes(2 * tarfile.BLOCKSIZE)
 
 
 class LocalArtifact:
     """A file or directory that can be read several times. Raises ArtifactError or OSError."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(
+        self, path: Path, private_files: Iterable[Path] = (), *, omits: bool = True
+    ) -> None:
+        """List the files. `omits` leaves out the private ones and any virtual environment."""
         self._path = path
         self._entries: list[tarfile.TarInfo] = []
+        self._private = set(filter(None, map(_identify, private_files)))
+        self._omits = omits
+        self.omitted: list[str] = []
+        """The private files that it leaves out."""
+        self.has_omissions = False
         if path.is_dir():
             self._patterns = Patterns.read(path / IGNORE_FILE)
             self._list_entries()
@@ -50,8 +67,16 @@ class LocalArtifact:
 
     def ignored_by_git(self) -> list[str]:
         """Return the packed paths that Git ignores and that the ignore file does not confirm."""
+        return list(dict.fromkeys(self._ignored_files.values()))
+
+    def secrets(self) -> list[str]:
+        """Return the env files and private keys among those paths."""
+        return [name for name in self._ignored_files if _is_secret(self._path, name)]
+
+    @functools.cached_property
+    def _ignored_files(self) -> dict[str, str]:
         files = [entry.name for entry in self._entries if not entry.isdir()]
-        return git_ignored.find(self._path, files, self._patterns) if files else []
+        return git_ignored.find(self._path.resolve(), files, self._patterns) if files else {}
 
     def databases(self) -> list[str]:
         """Return the packed SQLite databases that the ignore file does not confirm."""
@@ -76,7 +101,7 @@ class LocalArtifact:
 
     def _list_entries(self) -> None:
         self.size = len(_END)
-        for entry in _walk(self._path.resolve(), self._patterns):
+        for entry in self._walk(self._path.resolve()):
             self._entries.append(entry)
             self.size += len(_header(entry)) + entry.size + len(_padding(entry))
             if len(self._entries) > limits.MAX_ENTRIES:
@@ -88,6 +113,23 @@ class LocalArtifact:
         if not self._entries:
             raise ArtifactError("the directory is empty")
 
+    def _walk(self, root: Path, parent: str = "") -> Iterator[tarfile.TarInfo]:
+        for path in sorted((root / parent).iterdir(), key=os.fsencode):
+            name, info = parent + path.name, path.lstat()
+            is_directory = stat.S_ISDIR(info.st_mode)
+            ignores = self._patterns.ignores(name, is_directory=is_directory)
+            if ignores or path.name in _ALWAYS_IGNORED or name == IGNORE_FILE:
+                continue
+            if self._omits and not self._patterns.names(name, is_directory=is_directory):
+                if is_private := _identify(path) in self._private:
+                    self.omitted.append(name)
+                if is_private or os.path.lexists(path / "pyvenv.cfg"):
+                    self.has_omissions = True
+                    continue
+            yield _describe(root, name, info)
+            if is_directory:
+                yield from self._walk(root, f"{name}/")
+
     def _archive(self) -> Iterator[bytes]:
         for entry in self._entries:
             yield _header(entry)
@@ -95,6 +137,23 @@ class LocalArtifact:
                 yield from _read(self._path / entry.name, entry.size)
                 yield _padding(entry)
         yield _END
+
+
+def _identify(path: Path) -> tuple[int, int] | None:
+    """Return what a file has in common with all links to it, or None if there is no such file."""
+    try:
+        info = path.stat()
+    except (OSError, ValueError):
+        return None
+    return None if stat.S_ISDIR(info.st_mode) else (info.st_dev, info.st_ino)
+
+
+def _is_secret(root: Path, name: str) -> bool:
+    if "/.env" in f"/{name}" or name.endswith(_KEY_SUFFIXES):
+        return True
+    path = root / name
+    is_small = path.is_file() and path.stat().st_size <= _MAX_KEY_BYTES
+    return is_small and bool(_KEY.search(path.read_bytes()))
 
 
 def _is_database(path: Path) -> bool:
@@ -117,18 +176,6 @@ def _read(path: Path, size: int) -> Iterator[bytes]:
             yield data
         if size or file.read(1):
             raise ArtifactError(f"{path} changed while it was being read; try again")
-
-
-def _walk(root: Path, patterns: Patterns, parent: str = "") -> Iterator[tarfile.TarInfo]:
-    for path in sorted((root / parent).iterdir(), key=os.fsencode):
-        name, info = parent + path.name, path.lstat()
-        is_directory = stat.S_ISDIR(info.st_mode)
-        if path.name in _ALWAYS_IGNORED or name == IGNORE_FILE:
-            continue
-        if not patterns.ignores(name, is_directory=is_directory):
-            yield _describe(root, name, info)
-            if is_directory:
-                yield from _walk(root, patterns, f"{name}/")
 
 
 def _describe(root: Path, name: str, info: os.stat_result) -> tarfile.TarInfo:

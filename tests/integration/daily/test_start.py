@@ -6,6 +6,7 @@ import os
 import re
 import shutil
 import sys
+from pathlib import Path
 
 import psutil
 import pytest
@@ -195,6 +196,24 @@ def test_stopped_program_starts_again(node, shell):
     shell.run("stop app")
     shell.run("start app -- sleep typo", 1)
     shell.run("status app", 3)
+
+
+def test_artifact_omits_the_env_file_even_if_a_later_command_does_not_name_it(node, shell):
+    (shell.directory / "app.env").write_text("KEY=1")
+    for flags, name in (("--env-file app.env", "first"), ("", "second")):
+        (shell.directory / name).touch()
+        shell.run(f"start app --artifact . {flags} -- sleep 1d")
+        shipped = [path.name for path in Path(process(node).cwd()).iterdir()]
+        assert (name in shipped, "app.env" in shipped) == (True, False)
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="requires root")
+def test_job_runs_as_the_user_whose_data_it_follows(node, shell):
+    node.root.chmod(0o711)
+    shell.run("start app --user nobody --workdir / --data-directory -- sleep 1d")
+    output = shell.run("start copy --workdir / --schedule @daily --data-from app -- true")
+    assert "as nobody" in output
+    shell.run("rm copy")
 
 
 def test_env_file_has_the_dotenv_syntax_and_stays_hidden(node, shell, tmp_path):

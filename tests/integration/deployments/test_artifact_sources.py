@@ -48,8 +48,8 @@ def test_relative_working_dir_runs_the_artifact_and_ignored_files_are_reported(n
     (tmp_path / "backend").mkdir()
     (tmp_path / "backend/run").write_bytes(SCRIPT)
     (tmp_path / "backend/run").chmod(0o755)
-    (tmp_path / ".gitignore").write_text(".env")
-    (tmp_path / ".env").touch()
+    (tmp_path / ".gitignore").write_text("*.log")
+    (tmp_path / "debug.log").touch()
     (tmp_path / ".swarmdignore").write_text("!cities.db")
     for name in ("site.db", "cities.db"):
         with contextlib.closing(sqlite3.connect(tmp_path / name)) as database:
@@ -59,7 +59,7 @@ def test_relative_working_dir_runs_the_artifact_and_ignored_files_are_reported(n
     (tmp_path / "compose.yaml").write_text(json.dumps(compose))
     result = node.ctl("stack", "deploy", "-c", str(tmp_path / "compose.yaml"), "shop")
     assert 0 == result.returncode, result.stderr
-    assert "files that Git ignores: .env." in result.stderr
+    assert "files that Git ignores: debug.log." in result.stderr
     assert ("database site.db" in result.stderr, "cities.db" in result.stderr) == (True, False)
     assert "resolves to" not in result.stderr
     wait_for_log(node, "shop_web", "/backend.")

@@ -86,7 +86,7 @@ async def create(
     if not (flags["no_resolve_image"] or is_pinning_disabled()):
         await pin_images([(spec, None)])
     await option_support.check_managers(control.api.ListNodes, spec)
-    await resolve_artifact_flags(control, spec, None)
+    await resolve_artifact_flags(control, spec, None, flags["env_file"])
     response = await control.api.CreateService(api.CreateServiceRequest(spec=spec))
     click.echo(response.service.id)
     _print_warnings(service_warnings.of_spec(spec))
@@ -260,7 +260,7 @@ async def _update_if_changed(
     spec = await _apply_flags(control, base, flags)
     if flags["image"]:
         await _resolve_image(spec, service, pins=not flags["no_resolve_image"])
-    await resolve_artifact_flags(control, spec, base)
+    await resolve_artifact_flags(control, spec, base, flags.get("env_file", ()))
     unmatched = ", ".join(await _unmatched_removals(control, base, flags))
     if spec != service.spec or canary:
         check_command(spec)

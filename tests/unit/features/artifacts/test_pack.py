@@ -2,11 +2,13 @@
 
 import hashlib
 import io
+import json
 import os
 import random
 import shutil
 import subprocess
 import tarfile
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -166,3 +168,50 @@ def test_file_that_changes_is_reported(tmp_path):
     (tmp_path / "log").write_text("longer")
     with pytest.raises(ArtifactError, match="changed while"):
         list(artifact.chunks())
+
+
+def names(artifact: LocalArtifact) -> set[str]:
+    with tarfile.open(fileobj=io.BytesIO(b"".join(artifact.chunks()))) as archive:
+        return {member.name for member in archive if not member.isdir()}
+
+
+@pytest.mark.parametrize(
+    ("patterns", "confirmed"),
+    [
+        ("", set()),
+        ("!*\n!conf/**", set()),
+        ("!conf/token\n!env/", {"conf/token", "env/pyvenv.cfg"}),
+    ],
+)
+def test_private_files_and_virtual_environments_are_omitted(tmp_path, patterns, confirmed):
+    root = write(tmp_path / "app", "run", "conf/token", "env/pyvenv.cfg")
+    write(tmp_path, "outside")
+    (root / "link").symlink_to("conf/token")
+    (root / ".env").symlink_to(tmp_path / "outside")
+    (root / ".swarmdignore").write_text(patterns)
+    private = [root / "link", root / ".env", root / "missing"]
+    assert {"run", *confirmed} == names(LocalArtifact(root, private))
+
+
+@pytest.mark.parametrize("owner", ["no repository", "same user", "another user"])
+def test_ignored_secrets_are_found(owner):
+    secrets = [".env", "config/master.key", "id", "local/account.json", "web/.env.production"]
+    others = ("run", ".env.example", "local/notes", "node_modules/a/.env", "vendor/a/test.key")
+    with tempfile.TemporaryDirectory() as name:
+        root = write(Path(name, "app"), *secrets, *others)
+        key = f"-----BEGIN OPENSSH PRIVATE KEY-----\n{'A' * 64}"
+        (root / "id").write_text(key)
+        (root / "local/account.json").write_text(json.dumps({"key": key}))
+        patterns = ".env*\n!.env.example\n*.key\nid\nlocal\nnode_modules\nvendor\n"
+        if owner == "no repository":
+            (root / ".gitignore").write_text(patterns)
+        else:
+            git(root.parent, "init", "-q")
+            (root.parent / ".git/info/exclude").write_text(patterns)
+        if owner == "another user":
+            if os.getuid():
+                pytest.skip("requires root")
+            subprocess.run(["chown", "-R", "games:", name], check=True)
+        assert secrets == LocalArtifact(root).secrets()
+        (root / ".swarmdignore").write_text(".env*\n!*.key\n!local/\n")
+        assert ["id"] == LocalArtifact(root).secrets()
