@@ -108,6 +108,7 @@ class Details(Message):
     output: Sequence[OutputLine] = ()
     open_ports: Sequence[str] = ()
     closed_ports: Sequence[str] = ()
+    read_only_release: bool = False
 
 
 class Program(Message):
@@ -203,6 +204,7 @@ class DeploymentFailure(Message):
     message: str = ""
     task_id: str = ""
     output: Sequence[str] = ()
+    read_only_release: bool = False
 
 
 class Deployment(Message):

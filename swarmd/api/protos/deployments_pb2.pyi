@@ -233,6 +233,7 @@ class Deployment(_message.Message):
         OUTPUT_FIELD_NUMBER: _builtins.int
         ROLLED_BACK_FIELD_NUMBER: _builtins.int
         DELAY_FIELD_NUMBER: _builtins.int
+        READ_ONLY_RELEASE_FIELD_NUMBER: _builtins.int
         service: _builtins.str
         message: _builtins.str
         task_id: _builtins.str
@@ -240,6 +241,8 @@ class Deployment(_message.Message):
         """Set if the service has returned to its previous spec by itself."""
         delay: _builtins.str
         """Set if the service was still waiting, such as "not converged after 90 s"."""
+        read_only_release: _builtins.bool
+        """Set if the task could not write to its release, which may explain its output."""
         @_builtins.property
         def output(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
             """The last lines of the task's log, which a rollback may delete."""
@@ -253,10 +256,11 @@ class Deployment(_message.Message):
             output: _abc.Iterable[_builtins.str] | None = ...,
             rolled_back: _builtins.bool = ...,
             delay: _builtins.str = ...,
+            read_only_release: _builtins.bool = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["delay", b"delay", "message", b"message", "output", b"output", "rolled_back", b"rolled_back", "service", b"service", "task_id", b"task_id"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["delay", b"delay", "message", b"message", "output", b"output", "read_only_release", b"read_only_release", "rolled_back", b"rolled_back", "service", b"service", "task_id", b"task_id"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

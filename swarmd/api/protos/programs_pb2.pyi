@@ -196,6 +196,7 @@ class Program(_message.Message):
         OUTPUT_FIELD_NUMBER: _builtins.int
         OPEN_PORTS_FIELD_NUMBER: _builtins.int
         CLOSED_PORTS_FIELD_NUMBER: _builtins.int
+        READ_ONLY_RELEASE_FIELD_NUMBER: _builtins.int
         image: _builtins.str
         """Empty for a host process."""
         user: _builtins.str
@@ -207,6 +208,8 @@ class Program(_message.Message):
         cpu_percent: _builtins.float
         memory_bytes: _builtins.int
         oom_kills: _builtins.int
+        read_only_release: _builtins.bool
+        """Set if the program cannot write to its release, which may explain its output."""
         @_builtins.property
         def command(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
         @_builtins.property
@@ -244,10 +247,11 @@ class Program(_message.Message):
             output: _abc.Iterable[Global___OutputLine] | None = ...,
             open_ports: _abc.Iterable[_builtins.str] | None = ...,
             closed_ports: _abc.Iterable[_builtins.str] | None = ...,
+            read_only_release: _builtins.bool = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "closed_ports", b"closed_ports", "command", b"command", "cpu_percent", b"cpu_percent", "deployed_at", b"deployed_at", "directory", b"directory", "exits", b"exits", "hosts", b"hosts", "image", b"image", "memory_bytes", b"memory_bytes", "oom_kills", b"oom_kills", "open_ports", b"open_ports", "output", b"output", "ports", b"ports", "release", b"release", "user", b"user"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "closed_ports", b"closed_ports", "command", b"command", "cpu_percent", b"cpu_percent", "deployed_at", b"deployed_at", "directory", b"directory", "exits", b"exits", "hosts", b"hosts", "image", b"image", "memory_bytes", b"memory_bytes", "oom_kills", b"oom_kills", "open_ports", b"open_ports", "output", b"output", "ports", b"ports", "read_only_release", b"read_only_release", "release", b"release", "user", b"user"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -33,12 +33,13 @@ def level_of(task: api.Task) -> Level | None:
     values = options.of_task(task)
     if values.sandbox:
         return Level.SANDBOX
-    return Level.MOUNTS if _has_options(values) or options.has_own_mounts(container) else None
+    needs_copies = values.artifact_writable and not values.artifact_read_only  # or file modes do
+    needs_mounts = needs_copies or _has_options(values) or options.has_own_mounts(container)
+    return Level.MOUNTS if needs_mounts else None
 
 
 def _has_options(values: ServiceOptions) -> bool:
-    features = (option.feature for option in values.used)
-    return options.SANDBOX_FEATURE in features or bool(values.artifact_writable)
+    return any(option.feature == options.SANDBOX_FEATURE for option in values.used)
 
 
 def mark(spec: api.ServiceSpec, old: api.ServiceSpec | None = None) -> None:
@@ -63,7 +64,7 @@ def _marker_of(spec: api.ServiceSpec) -> api.ContainerSpec.Isolation.ValueType:
 def _marker(values: ServiceOptions) -> api.ContainerSpec.Isolation.ValueType:
     if values.private_network:
         return _NETWORK_MARKER
-    return MARKER if _has_options(values) else _UNMARKED
+    return MARKER if _has_options(values) or values.artifact_writable else _UNMARKED
 
 
 def is_marked(container: api.ContainerSpec, values: ServiceOptions) -> bool:

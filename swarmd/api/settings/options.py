@@ -593,6 +593,7 @@ class ServiceOptions:
         requires="artifact",
         traits=Trait.NONE,
     )
+    # It has no `feature`: as a default, it must not exclude older nodes, which ignore it.
     artifact_read_only: bool = _option(
         "swarmd.artifact-read-only",
         option_types.BOOLEAN,
@@ -602,7 +603,6 @@ class ServiceOptions:
         example="true",
         requires="artifact",
         rejects_task=True,
-        feature="service.artifact-read-only",
         traits=Trait.NONE,
     )
     artifact_writable: tuple[str, ...] = _option(

@@ -140,8 +140,11 @@ class Operation:
             echo_wrapped(words.brief_error(deployment.cause), err=True)
         for failure in deployment.failures:
             echo_wrapped(words.brief_error(failure.message), err=True)
-            for line in self._output_of(failure, deployment.meta.created_at):
+            output = self._output_of(failure, deployment.meta.created_at)
+            for line in output:
                 echo_wrapped(line.expandtabs(), "  | ", err=True)
+            for hint in words.release_hint(output, is_read_only=failure.read_only_release):
+                echo_wrapped(hint, err=True)
         if skipped := [member.name for member in deployment.members if member.pending]:
             self._notify(f"Not {_PAST[self._verb].lower()}: {', '.join(skipped)}")
         advice = f"see `{self._status}`"

@@ -111,6 +111,10 @@ def show_program(program: Program) -> None:
         lines.append("")
     for line in output:
         lines += wrap_text(line.text.expandtabs(), f"{words.clock(line.at)} | ", max_lines=1)
+    deployed_at = program.details.deployed_at
+    texts = [_cause(program), *(line.text for line in output if line.at >= deployed_at)]
+    for hint in words.release_hint(texts, is_read_only=program.details.read_only_release):
+        lines += wrap_text(hint)
     echo_lines(*lines)
 
 

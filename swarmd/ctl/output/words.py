@@ -2,7 +2,7 @@
 
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 import click
@@ -14,6 +14,14 @@ LITERAL_BRACES: Final = '{{"{{"}}'
 _MAX_NAMES: Final = 3
 _MAX_PORTS: Final = 10
 _UNITS: Final = ((86400, "d"), (3600, "h"), (60, "min"))
+_RELEASE_HINT: Final = (
+    "The release is read-only: keep data in $DATA_DIRECTORY (data_directory: true), or list the"
+    " directories for temporary files in artifact_writable"
+)
+_WRITE_ERROR: Final = (
+    r"(?i)read-?only (file|database)|unable to open database|permission denied(?! for)"
+    r"|EROFS|EACCES|SQLITE_(READONLY|CANTOPEN)"
+)
 
 
 def command(text: str) -> str:
@@ -48,6 +56,12 @@ def listed(names: Sequence[str], limit: int = _MAX_NAMES) -> str:
 def brief_error(error: str) -> str:
     """Collapse an error to one line, shortening "task: non-zero exit (3)" to "exit 3"."""
     return re.sub(r"\btask: non-zero exit \((\d+)\)", r"exit \1", " ".join(error.split()))
+
+
+def release_hint(output: Iterable[str], *, is_read_only: bool) -> list[str]:
+    """Return advice if a program may have failed to write to its release."""
+    has_error = is_read_only and any(re.search(_WRITE_ERROR, line) for line in output)
+    return [_RELEASE_HINT] if has_error else []
 
 
 def event_details(event: ProgramEvent) -> str:

@@ -103,6 +103,9 @@ def _final_events(deployment: Deployment) -> Iterator[_Event]:
         yield _Event(failure.message, key=index)
         for number, line in enumerate(failure.output):
             yield _Event(f"  | {line.expandtabs()}", key=(index, number))
+        yield from map(
+            _Event, words.release_hint(failure.output, is_read_only=failure.read_only_release)
+        )
     if deployment.rollback_members:
         yield from _rollback_events(deployment, deployment.rollback_members)
 

@@ -20,6 +20,7 @@ from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.reconnection import optional
 from swarmd.ctl.client.resolve import list_all
 from swarmd.ctl.command_line.warning import format_warning
+from swarmd.ctl.output import words
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout import following
 from swarmd.ctl.rollout.advice import describe_recovery, explain_wait
@@ -106,6 +107,7 @@ async def _show_failures(
                 reason = await explain_wait(control, *results[failure.service])
                 message = f"{failure.service}: {failure.delay}: {reason}"
         _print([message, *(f"  | {line.expandtabs()}" for line in failure.output)])
+        _print(words.release_hint(failure.output, is_read_only=failure.read_only_release))
     failed = {failure.service for failure in operation.failures if not failure.delay}
     scaled = {member.name for member in operation.members if member.change == Deployment.SCALE}
     for name, (service, progress) in results.items():

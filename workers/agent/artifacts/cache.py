@@ -20,7 +20,7 @@ from collections.abc import Awaitable, Callable, Hashable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from swarmd import api
 from swarmd.api.releases import artifacts
@@ -63,6 +63,8 @@ class Request:
     run_setup: Callable[[], Awaitable[None]]
     setup_limits: Hashable = None
     """A failure under other limits does not count for this task."""
+    seals: bool = False
+    """Whether file modes must make the release read-only, because the task has no mounts."""
 
 
 @dataclass(slots=True, weakref_slot=True)
@@ -101,11 +103,8 @@ class ArtifactCache:
 
     def is_installed(self, release: Release, uid: int, gid: int) -> bool:
         """Return whether the release is complete. Raise ArtifactError if it cannot be used."""
-        path = self.dirs.record(release.name)
-        try:
-            record = json.loads(path.read_bytes())
-            version = record["format"]
-        except (OSError, ValueError, LookupError, TypeError):
+        path, record = self.dirs.record(release.name), self._read_record(release)
+        if (version := record.get("format")) is None:
             return False
         if version != FORMAT:
             raise ArtifactError(
@@ -231,6 +230,22 @@ class ArtifactCache:
                 await asyncio.to_thread(writable.create_mount_point, top, path)
                 await writable.copy(top / path, target, owner)
 
+    def is_sealed(self, release: Release) -> bool:
+        """Return whether file modes make the release read-only."""
+        return bool(self._read_record(release).get("sealed"))
+
+    async def unseal(self, release: Release, owner: tuple[int, int]) -> None:
+        """Make a sealed release writable for all of its tasks, or raise ArtifactError."""
+        async with self._lock(release.name):
+            await writable.set_modes(self.directory(release), (), "u+w", owner)
+            await asyncio.to_thread(self._commit, release, owner[0], is_sealed=False)
+
+    def _read_record(self, release: Release) -> dict[str, Any]:
+        try:
+            return dict(json.loads(self.dirs.record(release.name).read_bytes()))
+        except (OSError, ValueError, TypeError):
+            return {}
+
     async def _delete_copies(
         self, directories: Iterable[Path], live_tasks: Callable[[], Iterable[api.Task]]
     ) -> None:
@@ -279,11 +294,19 @@ class ArtifactCache:
         if release.setup:
             work.report("running the setup command")
             await request.run_setup()
-        await asyncio.to_thread(self._commit, release, request.owner[0])
+        if request.seals:
+            top = self.directory(release)
+            paths = [Path(source.directory, name) for name in release.writable]
+            for path in paths:
+                await asyncio.to_thread(writable.create_mount_point, top, path)
+            await writable.set_modes(top, paths, "a-w", request.owner)
+        await asyncio.to_thread(self._commit, release, request.owner[0], is_sealed=request.seals)
 
-    def _commit(self, release: Release, uid: int) -> None:
+    def _commit(self, release: Release, uid: int, *, is_sealed: bool) -> None:
         """Write the record once the files would survive a power failure."""
         record = {"format": FORMAT, "digest": release.source.digest, "uid": uid}
+        if is_sealed:
+            record["sealed"] = True
         try:
             flush_file_system(self.dirs.releases)
             replace_file(self.dirs.record(release.name), json.dumps(record).encode())

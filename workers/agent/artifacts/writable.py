@@ -3,13 +3,18 @@
     writable/<task>/<number>    a copy, which the task's mount namespace shows in its place
 
 A copy is made before each start, so nothing records whether it is complete.
+
+A node that cannot create mounts seals a read-only release when it builds it: it removes the write
+permissions outside those directories, which the release's tasks then share.
 """
 
 import asyncio
 import contextlib
 import errno
 import os
+import re
 import stat
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
@@ -64,20 +69,42 @@ def create_directory(directory: Path, owner: tuple[int, int]) -> None:
 
 async def copy(source: Path, target: Path, owner: tuple[int, int]) -> None:
     """Copy a directory with the permissions of the task's user, or raise ArtifactError."""
+    if reason := await _run_as(owner, "cp", "-a", source, target):
+        if reason.endswith(os.strerror(errno.ENOSPC)):
+            raise limits.disk_error(OSError(errno.ENOSPC, reason), target)
+        raise ArtifactError(f"cannot copy the writable directory {source.name}: {reason}")
+
+
+async def set_modes(release: Path, kept: Iterable[Path], mode: str, owner: tuple[int, int]) -> None:
+    """Change the modes in a release, outside the kept directories, or raise ArtifactError.
+
+    A file with several names is skipped, because it may also be in a package manager's cache.
+    """
+    command = ["find", str(release)]
+    for path in kept:
+        command += ["-path", re.sub(r"[][*?\\]", r"\\\g<0>", str(release / path)), "-prune", "-o"]
+    command += ["(", "-type", "d", "-o", "-type", "f", "-links", "1", ")"]
+    if reason := await _run_as(owner, *command, "-exec", "chmod", mode, "{}", "+"):
+        raise ArtifactError(f"cannot change the release's file modes: {reason}")
+
+
+async def _run_as(owner: tuple[int, int], *command: str | Path) -> str:
+    """Run a command as the task's user, and return why it has failed, or ""."""
+    is_root = os.geteuid() == 0
     try:
         process = await asyncio.create_subprocess_exec(
-            *("cp", "-a", source, target),
+            *command,
             stdin=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.PIPE,
             cwd="/",
             env={"PATH": _PATH},
-            user=owner[0],
-            group=owner[1],
-            extra_groups=(),
+            user=owner[0] if is_root else None,
+            group=owner[1] if is_root else None,
+            extra_groups=() if is_root else None,
             start_new_session=True,
         )
     except OSError as error:
-        raise ArtifactError(f"cannot run cp: {error.strerror}") from error
+        return f"cannot run {command[0]}: {error.strerror}"
     try:
         _, output = await process.communicate()
     except BaseException:
@@ -85,9 +112,7 @@ async def copy(source: Path, target: Path, owner: tuple[int, int]) -> None:
             process.kill()
         await process.wait()
         raise
-    if process.returncode:
-        reason = output.decode(errors="replace").partition("\n")[0]
-        if reason.endswith(os.strerror(errno.ENOSPC)):
-            raise limits.disk_error(OSError(errno.ENOSPC, reason), target)
-        reason = reason[-_MAX_ERROR_CHARS:] or f"cp ended with status {process.returncode}"
-        raise ArtifactError(f"cannot copy the writable directory {source.name}: {reason}")
+    if not process.returncode:
+        return ""
+    reason = output.decode(errors="replace").partition("\n")[0]
+    return reason[-_MAX_ERROR_CHARS:] or f"{command[0]} ended with status {process.returncode}"

@@ -14,9 +14,10 @@ from swarmd.api import defaults, labels, services, tasks, times
 from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote
-from swarmd.api.releases import deployments, reports
+from swarmd.api.releases import artifacts, deployments, reports
 from swarmd.api.releases.verdicts import Verdict
 from swarmd.api.replicas import failures as task_failures
+from swarmd.api.settings import options
 from swarmd.store import ReadTx
 from workers.manager.common.history import early_crashes, service_history
 from workers.manager.deployments import changes, excuses, removals, stopped_stacks
@@ -390,6 +391,7 @@ def _describe_failures(tx: ReadTx, status: Status) -> Iterator[Deployment.Failur
     task_id = task.id if task is not None and task_failures.has_output(task) else ""
     failure = _new_failure(name, text, task_id)
     failure.rolled_back = services.rollback_ended(status.service)
+    failure.read_only_release = task is not None and artifacts.is_read_only(options.of_task(task))
     yield failure
     if task and (
         first := task_failures.first(task)

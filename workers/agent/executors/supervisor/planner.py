@@ -59,6 +59,10 @@ from workers.agent.executors.supervisor.task_network import TaskNetwork
 from workers.common.reconcile import report_problem
 
 _COMMAND_SECONDS: Final = 10.0  # A client is waiting.
+_WRITABLE_RELEASE: Final = (
+    "its release is writable, because this node cannot create mounts and root ignores file modes:"
+    " set its user, or set artifact_read_only to false"
+)
 
 Expand = Callable[[api.Task, int], api.ContainerSpec]
 
@@ -134,6 +138,8 @@ class Planner:
         """Plan a new program and create its directories, or raise RejectedError."""
         plan, view = await self._calls.run(self._prepare_files, await self._host())
         settings, warning = await check_files(plan.settings, self._calls, view)
+        if self._has_read_only_release() and not (settings.uid or settings.path_rules):
+            warning = warning or _WRITABLE_RELEASE
         self.warn(warning)
         return replace(plan, settings=settings)
 
@@ -269,21 +275,30 @@ class Planner:
             unavailable=unavailable,
             port=self._network.port,
         )
-        if stop_command := options.of_task(self._task).stop_command:
-            settings = replace(settings, stop_command=stop_command)
+        service = options.of_task(self._task)
+        if service.stop_command:
+            settings = replace(settings, stop_command=service.stop_command)
         if variables := self._network.environment():
             settings = replace(settings, environment=variables | settings.environment)
-        return self._confine(settings, container) if confinement.level_of(self._task) else settings
+        if confinement.level_of(self._task):
+            return sandbox.confine(settings, container, service, self._paths())
+        if self._has_read_only_release() and shared("mounts", (), self._sandbox_host.has_mounts):
+            rules = sandbox.release_rules(self._task.id, service, self._paths())
+            return replace(settings, path_rules=list(rules))
+        return settings
 
-    def _confine(self, settings: ProgramSettings, container: api.ContainerSpec) -> ProgramSettings:
+    def _has_read_only_release(self) -> bool:
+        service = options.of_task(self._task)
+        return service.artifact_read_only and service.artifact is not None
+
+    def _paths(self) -> sandbox.Paths:
         service, files = options.of_task(self._task), self._files
         writable = [directory.path for directory in directories.of_service(service)]
-        paths = replace(
+        return replace(
             shared("paths", (), self._sandbox_host.paths),
             release=files.release_path if files else "",
             writable=[*writable, files.data_path] if files else writable,
         )
-        return sandbox.confine(settings, container, service, paths)
 
     def _make_directories(self) -> None:
         """Create the task's directories if possible. A task can run without them."""

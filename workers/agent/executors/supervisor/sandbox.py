@@ -71,7 +71,7 @@ def confine(
     rules = [
         *_system_rules(container, options, paths),
         *_own_rules(settings, paths, read_only=options.sandbox or container.read_only),
-        *_writable_rules(settings.id, options, paths),
+        *release_rules(settings.id, options, paths),
         *path_rules.listed(options.writable_path, options.read_only_path, options.hidden_path),
         *map(_mount_rule, container.mounts),
     ]
@@ -116,7 +116,7 @@ def for_setup(rules: list[PathRule], release: str, available_bytes: int) -> list
             options=large if rule.target == HOME and _is_default(rule) else rule.options,
         )
         for rule in rules
-        if not is_inside(rule.target, release)
+        if rule.target != release and not is_inside(rule.target, release)
     ]
     return [*rules, PathRule(RuleKind.HOST, release, release)] if rules else []
 
@@ -161,9 +161,10 @@ def _own_rules(settings: ProgramSettings, paths: Paths, *, read_only: bool) -> l
     return [rule._replace(source=rule.target) for rule in rules]  # also below a bind mount
 
 
-def _writable_rules(task_id: str, options: ServiceOptions, paths: Paths) -> Iterator[PathRule]:
-    """Show the task its copies in a read-only release. They are made after the first plan."""
-    if options.artifact is None or not (names := artifacts.writable_paths(options)):
+def release_rules(task_id: str, options: ServiceOptions, paths: Paths) -> Iterator[PathRule]:
+    """Show the task a read-only release, and its copies. They are made after the first plan."""
+    names = artifacts.writable_paths(options)
+    if options.artifact is None or not (names or options.artifact_read_only):
         return
     yield PathRule(RuleKind.HOST, paths.release, paths.release, read_only=True, optional=True)
     for name, copy in writable.copies(Path(paths.copies, task_id), names).items():

@@ -53,6 +53,10 @@ class SandboxHost:
             with contextlib.suppress(OSError):  # Only a directory that exists can be hidden.
                 make_traversable(self._apps.root)
 
+    def has_mounts(self) -> bool:
+        """Return whether tasks can have their own mounts."""
+        return Level.MOUNTS in self._support()[0]
+
     def paths(self) -> Paths:
         """Return the node's paths.
 

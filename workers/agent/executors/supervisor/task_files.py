@@ -160,12 +160,19 @@ class TaskFiles:
     def _is_installed(self, release: Release, settings: ProgramSettings) -> bool:
         return self._cache.is_installed(release, settings.uid, settings.gid)
 
+    def _is_ready(self, release: Release, settings: ProgramSettings) -> bool:
+        if not self._is_installed(release, settings):
+            return False
+        return not (self._needs_unsealing(release) or (release.writable and settings.path_rules))
+
+    def _needs_unsealing(self, release: Release) -> bool:
+        is_read_only = artifacts.is_read_only(options.of_task(self._task))
+        return not is_read_only and self._cache.is_sealed(release)
+
     async def _wait_installed(
         self, release: Release, settings: ProgramSettings, write_credentials: WriteCredentials
     ) -> None:
-        if self._installation is None and (
-            release.writable or not self._is_installed(release, settings)
-        ):
+        if self._installation is None and not self._is_ready(release, settings):
             work = self._install(release, settings, write_credentials)
             self._installation = self._tasks.start(work)
         if (installation := self._installation) is not None:
@@ -196,9 +203,12 @@ class TaskFiles:
                 stop_setup=partial(self._stop_setup, release),
                 run_setup=partial(self._run_setup, release, settings, write_credentials),
                 setup_limits=self._setup_limits(settings),
+                seals=options.of_task(self._task).artifact_read_only and not settings.path_rules,
             )
             await self._cache.install(request)
-        if release.writable:
+        if self._needs_unsealing(release):
+            await self._cache.unseal(release, owner)
+        if release.writable and settings.path_rules:
             self._check_code_directory(release)
             await self._cache.copy_writable(release, self._task.id, owner)
 

@@ -11,8 +11,10 @@ from swarmd.api import tasks, times
 from swarmd.api.display import host_defaults
 from swarmd.api.protos.programs_pb2 import OutputLine, Program
 from swarmd.api.protos.stats_pb2 import StatsRequest, StatsResponse, TaskStats
+from swarmd.api.releases import artifacts
 from swarmd.api.replicas.summary import Summary
 from swarmd.api.runtime import images
+from swarmd.api.settings import options
 from swarmd.common.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.rpc import task_stats
@@ -62,6 +64,7 @@ def describe(
         oom_kills=sum(item.oom_kills for item in samples),
         open_ports=_in_order(open_ports),
         closed_ports=_in_order(closed_ports - open_ports),
+        read_only_release=artifacts.is_read_only(options.of_service(summary.service.spec)),
     )
 
 
