@@ -77,7 +77,7 @@ def test_programs_and_stacks_of_0_6_0_can_be_changed(tmp_path):
         )
         shell.run("start two --env A=1 -- sleep 1d")
         assert "already exists" in shell.run("start two -- sleep 2d", 1)
-        assert ".env is not read" in shell.run("deploy")
+        shell.run("deploy --env-file /dev/null")
 
         switch_release(node, new)
         before = node.settled()
@@ -92,3 +92,40 @@ def test_programs_and_stacks_of_0_6_0_can_be_changed(tmp_path):
         switch_release(node, new)
         assert "Using .env" in shell.run("deploy")
         assert "Nothing changed" in shell.run("start bot -- sleep 2d")
+
+
+@pytest.mark.timeout(240)
+def test_files_of_0_8_0_restart_nothing_by_the_new_way_of_reading_them(tmp_path):
+    old = install_release(check_out(RELEASES["0.8.0"], tmp_path / "source"), tmp_path / "old")
+    command = "sh -c 'exec sleep 1d' #comment"
+    compose = COMPOSE.replace("sleep 1d", f'"{command}"') + (
+        "    env_file: [app.env]\n"
+        "    environment: {COPY: $WORD}\n"
+        "    x-swarmd: {secret_env: {KEY: key}}\n"
+        "  bot: {image: host, network_mode: host, command: sh -c 'exec sleep 1d' a&b}\n"
+        "secrets: {key: {environment: KEY}}"
+    )
+    with UpgradableNode("--engine-addr=supervisor://") as node:
+        node.use(old)
+        node.start()
+        shell = Shell(node, tmp_path / "shop")
+        shell.directory.mkdir()
+        (shell.directory / "compose.yml").write_text(compose)
+        (shell.directory / "app.env").write_text('DB="x"\nPLAIN=1\n')
+        (shell.directory / ".env").write_text("WORD=a$$b\nKEY=c$$d\n")
+        subprocess.run(
+            [old / "bin/swarmd", "deploy", "--env-file=.env"],
+            cwd=shell.directory,
+            env=node.environment | {"SWARMD_STATE_DIR": str(node.state_dir)},
+            check=True,
+        )
+        switch_release(node, install_release(ROOT, tmp_path / "new"))
+        before = node.settled()
+        changes = "the variable COPY, the variable DB, the command of shop_web; secret shop_key."
+        assert f"would change {changes}" in shell.run("deploy --env-file .env", 1)
+
+        compose = compose.replace("app.env", "{path: app.env, format: raw}")
+        (shell.directory / "compose.yml").write_text(compose.replace(" #comment", ""))
+        (shell.directory / ".env").write_text("WORD='a$$b'\nKEY='c$$d'\n")
+        assert "Nothing changed" in shell.run("deploy --env-file .env")
+        assert node.settled() == before

@@ -498,7 +498,7 @@ class FileChoices(_message.Message):
     def override(self) -> Global___FileChoices.Choice: ...
     @_builtins.property
     def last_read(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The optional files that the last deployment read. Dropping one is a reason to ask."""
+        """The optional files that the last deployment read. Only clients up to 0.8.0 use it."""
 
     def __init__(
         self,

@@ -2,22 +2,14 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any
 
 from swarmd import api
 from swarmd.api.releases import artifact_sources, artifacts
 from swarmd.api.settings import options
-from swarmd.ctl.compose import service_options
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.mounts import absolute_path
 from swarmd.ctl.compose.project import LoadContext
 from swarmd.errors import InvalidArgumentError
-
-
-def is_set(service: Mapping[str, Any]) -> bool:
-    """Return whether the service has an artifact, as an option or as a label."""
-    found = service_options.find_options(service)
-    return any(name == "artifact" and mapping[key] for name, mapping, key in found)
 
 
 def with_absolute_path(text: str, context: LoadContext) -> str:

@@ -6,34 +6,48 @@ target of a mount, a later entry replaces the matching earlier one.
 """
 
 from collections.abc import Callable
+from pathlib import PurePosixPath
 from typing import Any, Final
 
 from swarmd.ctl.compose import service_options
 from swarmd.ctl.compose.errors import KeyPath
 
-_REPLACED_LISTS: Final = frozenset({"command", "entrypoint", "test", "aliases"})
-_IDENTITIES: Final[dict[str, Callable[[dict[str, Any]], Any]]] = {
+_Identities = dict[str, Callable[[Any], Any]]
+_REPLACED_LISTS: Final = frozenset({"command", "entrypoint", "test"})
+_STACK_IDENTITIES: Final[_Identities] = {
     "ports": lambda port: (port.get("published") or (port["target"],), port.get("protocol", "tcp")),
     "volumes": lambda volume: volume["target"],
     "secrets": lambda reference: reference["source"],
     "configs": lambda reference: reference["source"],
 }
+_COMPOSE_IDENTITIES: Final[_Identities] = _STACK_IDENTITIES | {
+    "secrets": lambda item: PurePosixPath("/run/secrets", item.get("target") or item["source"]),
+    "configs": lambda item: PurePosixPath("/", item.get("target") or item["source"]),
+    "env_file": lambda entry: PurePosixPath(entry["path"]),
+}
+_SHORT_DEPENDENCY: Final = {"condition": "service_started", "required": True}
 
 
-def merge(base: Any, override: Any, key: str = "") -> Any:
-    """Merge two canonical values recursively. `key` is the key under which both appear."""
+def merge(base: Any, override: Any, key_path: KeyPath = (), *, as_compose: bool = False) -> Any:
+    """Merge two canonical values recursively, by the rules of Compose or of `docker stack`."""
+    key = key_path[-1] if key_path else ""
     if isinstance(base, dict) and isinstance(override, dict):
-        if key == "logging" and _changes_driver(base, override):
+        if key_path[2:] == ("logging",) and _changes_driver(base, override):
             return override
+        if as_compose and key_path[2:-1] == ("depends_on",) and base and not override:
+            override = _SHORT_DEPENDENCY
         merged = {
-            name: merge(base[name], override[name], name) for name in base if name in override
+            name: merge(base[name], override[name], (*key_path, name), as_compose=as_compose)
+            for name in base
+            if name in override
         }
-        if key in (service_options.KEY, service_options.DEFAULTS_KEY):
+        if key_path[2:] == (service_options.KEY,) or key_path == (service_options.DEFAULTS_KEY,):
             merged |= service_options.merge_mappings(base, override)
         return {**base, **override, **merged}
-    if not (isinstance(base, list) and isinstance(override, list)) or key in _REPLACED_LISTS:
+    is_replaced = key in _REPLACED_LISTS or (key == "aliases" and not as_compose)
+    if not (isinstance(base, list) and isinstance(override, list)) or is_replaced:
         return override
-    identity = _IDENTITIES.get(key)
+    identity = (_COMPOSE_IDENTITIES if as_compose else _STACK_IDENTITIES).get(str(key))
     if identity is None:
         return base + [entry for entry in override if entry not in base]
     return list({identity(entry): entry for entry in (*base, *override)}.values())

@@ -12,6 +12,7 @@ from swarmd.api.runtime import images
 from swarmd.api.runtime.env_files import DOTENV_NAME
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.project import LoadContext, Project
+from swarmd.ctl.compose.variables import look_up
 
 LOCAL_NETWORKS: Final = frozenset({"host", "bridge", "none"})
 """Networks that are local to each node."""
@@ -92,7 +93,7 @@ def _read_data(
 def _read_variable(name: str, context: LoadContext, key_path: KeyPath) -> bytes:
     if not re.fullmatch(DOTENV_NAME, name):  # With `${NAME}`, this is the value.
         raise ComposeError("must be the name of a variable, without $", key_path)
-    if not (value := context.environment.get(name)):
+    if not (value := look_up(context.environment, name, key_path)):
         state = "is not set" if value is None else "is empty"
         raise ComposeError(f"the variable {name} {state}: export it, or use --env-file", key_path)
     return value.encode(errors="surrogateescape")

@@ -3,22 +3,20 @@
 import itertools
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path, PurePath
-from typing import Any, Final
+from typing import Any
 
 from swarmd import api
 from swarmd.api.networks import NODES
 from swarmd.api.settings.spec_defaults import Kept, Source
-from swarmd.ctl.compose import defaults, env_file, variables, yaml_reader
+from swarmd.ctl.compose import commands, defaults, paths, variables, yaml_reader
 from swarmd.ctl.compose.dotenv import add_dotenv_hint, dotenv_hint
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
-from swarmd.ctl.compose.merging import discard, drop_emptied_options, merge
-from swarmd.ctl.compose.schema import FILE, VERSIONS
+from swarmd.ctl.compose.loader import MISSING, Loader
 from swarmd.ctl.compose.text import MAX_FILE_BYTES
-from swarmd.ctl.compose.validators import Diagnostics
-
-LATEST_VERSION: Final = VERSIONS[-1]
+from swarmd.ctl.compose.validators import Diagnostics, convert_at
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +39,8 @@ class LoadContext:
     """The stack's current services, by Compose name. They keep using overlays that they have."""
     as_compose: bool = False
     """Whether the command is `deploy`, which follows Compose and not `docker stack`."""
+    as_0_8: bool = False
+    """Whether to read the files as 0.8.0 did, to find the values that would change since."""
     source: Source = Source.OTHER
     """The command whose defaults apply."""
     kept: Kept | None = None
@@ -49,6 +49,11 @@ class LoadContext:
     """The names of the cluster's internal networks."""
     is_only_node: bool = False
     """Whether the client runs on the cluster's only node, so that its paths are the node's."""
+
+    @property
+    def follows_compose(self) -> bool:
+        """Whether Compose's rules apply to env files, commands and merging."""
+        return self.as_compose and not self.as_0_8
 
     @property
     def has_overlay(self) -> bool:
@@ -61,6 +66,8 @@ class LoadContext:
         return self.network_drivers == {NODES} and self.process_nodes_have_overlay
 
     def path(self, text: str) -> Path:
+        if text.startswith("~/") and "HOME" in self.environment:
+            text = self.environment["HOME"] + text[1:]
         return Path(self.directory, text)
 
     def read_referenced_file(self, text: str, key_path: KeyPath) -> bytes:
@@ -94,6 +101,10 @@ class Project:
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
     env_files: tuple[Path, ...] = ()
     """The absolute path of every declared `env_file`, including those of inactive profiles."""
+    missing: dict[str, str] = field(default_factory=dict)
+    """For `deploy`, the location of each unset variable that affects the stack."""
+    operators: dict[tuple[str, str], str] = field(default_factory=dict)
+    """The first unquoted shell operator of each command, by service and key."""
 
     def placeholders(self, key_path: KeyPath = ()) -> dict[str, str]:
         """Map the values that were substituted at or below a key path to their `${NAME}`."""
@@ -113,20 +124,20 @@ class Project:
             key_path = tuple(itertools.takewhile(lambda key: isinstance(key, str), key_path))
         source = max(reversed(self.sources), key=lambda document: len(document.nearest(key_path)))
         line = source.line(key_path) if key_path else 0
-        return _with_location(error, source.name, line, self.unset, self.placeholders(key_path))
+        is_inherited = any((*key_path[:2], "extends") in item.lines for item in self.sources)
+        used = self.placeholders(() if is_inherited else key_path)
+        return variables.with_location(error, source.name, line, self.unset, used)
 
-
-def _with_location(
-    error: ComposeError,
-    file: str,
-    line: int,
-    unset: variables.Unset,
-    placeholders: Mapping[str, str],
-) -> ComposeError:
-    """Copy the error, adding its location and any unset variables used in the value."""
-    names = dict.fromkeys(name for name, location in unset if location == error.key_path)
-    reason = "; ".join([error.reason, *(f"{name} is not set" for name in names)])
-    return ComposeError(variables.hide(reason, placeholders), error.key_path, file=file, line=line)
+    def require_variables(self, context: LoadContext) -> None:
+        """Raise ComposeError if an unset variable would become an empty string."""
+        for name, location in self.missing.items():
+            others = ", ".join(other for other in self.missing if other != name)
+            reason = (
+                f"{name} is not set: set it, write ${{{name}:-}} to allow an empty value, or write"
+                f" $${name} to pass it to the program's shell"
+            )
+            notes = (others and f"also not set: {others}", dotenv_hint(context, self.missing))
+            raise ComposeError("; ".join(filter(None, (reason, *notes))), file=location)
 
 
 def load(
@@ -141,119 +152,64 @@ def load_documents(
     sources: tuple[yaml_reader.Document, ...], context: LoadContext, *, interpolate: bool = True
 ) -> Project:
     """Load a project from parsed files, which stay unchanged, or raise ComposeError."""
-    diagnostics = Diagnostics()
-    unset: variables.Unset = []
+    loader = Loader(context, interpolate)
+    diagnostics = loader.diagnostics
     with add_dotenv_hint(context):
-        values = [
-            _load_document(
-                source, context, diagnostics, unset, later=sources[index:], interpolate=interpolate
-            )
-            for index, source in enumerate(sources, 1)
-        ]
-    merged = values[0]
-    for other in values[1:]:
-        merged = merge(merged, other)
-    diagnostics.notices += (
-        _apply_profiles(merged.get("services", {}), context) if interpolate else []
-    )
-    hints = filter(None, [] if context.as_compose else [dotenv_hint(context, diagnostics.unset)])
-    notices = (*_format_warnings(diagnostics), *hints)
-    env_files = tuple(dict.fromkeys(diagnostics.env_files))
-    project = Project(merged, sources, notices, unset, context.environment, env_files)
+        value = loader.load(sources)
+    environment = {**loader.included_variables, **context.environment}
+    project = Project(value, (*loader.documents, *sources), (), loader.unset, environment)
     try:
         if interpolate:
-            defaults.apply(merged)
-    except ComposeError as error:
-        raise project.locate(error) from error
-    return project
-
-
-def _load_document(
-    source: yaml_reader.Document,
-    context: LoadContext,
-    diagnostics: Diagnostics,
-    unset: variables.Unset,
-    *,
-    later: Sequence[yaml_reader.Document],
-    interpolate: bool,
-) -> dict[str, Any]:
-    value = source.value
-    try:
-        _check_version(value)
-        if interpolate:
-            previous_count = len(unset)
-            value = variables.interpolate(
-                value, context.environment, unset, as_compose=context.as_compose
-            )
-            for name, key_path in unset[previous_count:]:
-                diagnostics.unset.setdefault(name, f"{source.name}:{source.line(key_path)}")
-        canonical = FILE.read(value, (), diagnostics)
-        diagnostics.env_files += (
-            context.path(entry["path"])
-            for service in canonical.get("services", {}).values()
-            for entry in service.get("env_file", ())
-        )
-        drop_emptied_options(canonical, source.replaced)
-        for key_path in (path for document in later for path in document.replaced):
-            discard(canonical, key_path)
-            diagnostics.forget(key_path)
-        for name, service in canonical.get("services", {}).items():
-            _set_environment(service, context, ("services", name), diagnostics)
+            diagnostics.notices += _apply_profiles(project.section("services"), context)
+            defaults.apply(value)
+        for name in project.section("services"):
+            _finish_service(name, project, loader)
     except ComposeError as error:
         if error.file:
             raise
-        used = variables.placeholders(source.value, error.key_path, context.environment)
-        raise _with_location(
-            error, source.name, source.line(error.key_path), unset, used
-        ) from error
-    version = "" if canonical.get("version") == "3" else canonical.get("version")
-    return {**canonical, "version": version or LATEST_VERSION}
+        raise project.locate(error) from error
+    project.missing.update(value.pop(MISSING, ()))
+    hints = filter(None, [dotenv_hint(context, diagnostics.unset)] if diagnostics.unset else [])
+    notices = (*_format_warnings(diagnostics), *hints)
+    return replace(project, notices=notices, env_files=tuple(dict.fromkeys(diagnostics.env_files)))
+
+
+def _finish_service(name: str, project: Project, loader: Loader) -> None:
+    """Apply the steps that depend on the merged service."""
+    service, as_compose = project.section("services")[name], loader.context.follows_compose
+    project.missing.update(service.pop(MISSING, ()))
+    paths.finish(service)
+    for key in ("entrypoint", "command"):
+        if isinstance(text := service.get(key), str):
+            split = partial(commands.split, as_compose=as_compose)
+            service[key] = convert_at(split, text, ("services", name, key))
+            if operator := commands.find_operator(text, as_compose=as_compose):
+                project.operators[name, key] = operator
+    if as_compose:
+        loader.set_environment(name, service)
+        if service.get("healthcheck", {}).get("disable"):  # as an override file does
+            service["healthcheck"] = {"disable": True}
 
 
 def _apply_profiles(services: dict[str, Any], context: LoadContext) -> list[str]:
     """Remove the services whose profiles are all inactive, and return a warning for each."""
     active = {name.strip() for name in context.environment.get("COMPOSE_PROFILES", "").split(",")}
-    warnings = []
+    warnings, skipped = [], set()
     for name, service in list(services.items()):
         profiles = service.pop("profiles", ())
         if profiles and active.isdisjoint(("*", *profiles)):
             del services[name]
             warnings.append(f"skipping service {name}: COMPOSE_PROFILES has none of its profiles")
+            skipped.add(name)
+    for name, service in services.items() if context.as_compose and context.kept else ():
+        for other, dependency in service.get("depends_on", {}).items():
+            if other in skipped and dependency.get("required", True):
+                raise ComposeError(
+                    f"COMPOSE_PROFILES has none of the profiles of {other}: add one, or give the"
+                    " dependency `required: false`",
+                    ("services", name, "depends_on"),
+                )
     return warnings
-
-
-def _check_version(value: Any) -> None:
-    """Reject unsupported versions early, since validating them would produce confusing errors."""
-    version = value.get("version", LATEST_VERSION) if isinstance(value, dict) else LATEST_VERSION
-    if isinstance(version, str) and version not in VERSIONS:
-        raise ComposeError(
-            f"version {excerpt(version)!r} is not supported: use 3 to {LATEST_VERSION}, or omit it",
-            ("version",),
-        )
-
-
-def _set_environment(
-    service: dict[str, Any], context: LoadContext, key_path: KeyPath, diagnostics: Diagnostics
-) -> None:
-    """Merge `env_file` into `environment`. Names without a value inherit the caller's value."""
-    environment: dict[str, str | None] = {}
-    for index, entry in enumerate(service.pop("env_file", ())):
-        try:
-            data = context.read_referenced_file(entry["path"], (*key_path, "env_file", index))
-        except ComposeError as error:
-            if entry.get("required", True) or not isinstance(error.__cause__, FileNotFoundError):
-                raise
-        else:
-            path, is_raw = str(context.path(entry["path"])), "format" in entry
-            values = env_file.parse(path, data, context.environment, is_raw=is_raw)
-            diagnostics.notices += () if is_raw else env_file.find_warnings(path, values)
-            environment |= values
-    environment |= service.get("environment", {})
-    if environment:
-        service["environment"] = {
-            name: context.environment.get(name) if value is None else value
-            for name, value in environment.items()
-        }
 
 
 def _format_warnings(diagnostics: Diagnostics) -> Iterable[str]:

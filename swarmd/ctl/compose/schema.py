@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from swarmd.ctl.compose import service_options, short_syntax
 from swarmd.ctl.compose.dependencies import CONDITIONS
-from swarmd.ctl.compose.errors import ComposeError
+from swarmd.ctl.compose.errors import ComposeError, KeyPath
 from swarmd.ctl.compose.validators import (
     Boolean,
     Converted,
@@ -34,7 +34,7 @@ _MAX_PORT: Final = short_syntax.MAX_PORT
 
 _TEXTS: Final = ListOf(Text())
 _TEXT_OR_TEXTS: Final = ListOf(Text(), single=True)
-_COMMAND: Final = OneOf({str: Converted(Text(), short_syntax.split_command), list: _TEXTS})
+_COMMAND: Final = OneOf({str: Text(), list: _TEXTS})  # a string is split after the merge
 _CPUS: Final = Converted(
     OneOf({str: Text(), int: Integer(), float: Number()}), short_syntax.parse_cpus
 )
@@ -127,6 +127,16 @@ _ENV_FILE: Final = Fields(
     required=("path",),
     parse_short=lambda text: {"path": text},
 )
+_EXTENDS: Final = Fields(
+    {"service": Text(), "file": Text()},
+    required=("service",),
+    parse_short=lambda text: {"service": text},
+)
+_INCLUDE: Final = Fields(
+    {"path": _TEXT_OR_TEXTS, "project_directory": Text(), "env_file": _TEXT_OR_TEXTS},
+    required=("path",),
+    parse_short=lambda text: {"path": text},
+)
 _REFERENCE: Final = Fields(
     {
         "source": Text(),
@@ -200,6 +210,7 @@ _SERVICE: Final = Fields(
         "entrypoint": _COMMAND,
         "env_file": ListOf(_ENV_FILE, single=True),
         "environment": Pairs(allow_unset=True),
+        "extends": _EXTENDS,
         "extra_hosts": Converted(
             OneOf({list: _TEXTS, dict: MapOf(Text())}), short_syntax.parse_hosts
         ),
@@ -294,7 +305,6 @@ _SERVICE: Final = Fields(
         }
     ),
     unsupported={
-        "extends": "use an anchor (&name) and a merge (<<: *name)",
         "volume_driver": "define a volume under the top-level volumes, with its driver",
         "volumes_from": "define a volume under the top-level volumes, and use it in each service",
     },
@@ -367,6 +377,7 @@ FILE: Final = Fields(
     {
         "name": Text(),
         "version": Text(VERSIONS),
+        "include": ListOf(_INCLUDE),
         "services": MapOf(_SERVICE, _NAME_PATTERN),
         "networks": _section(_NETWORK),
         "volumes": _section(_NAMED_VOLUME),
@@ -375,7 +386,11 @@ FILE: Final = Fields(
         service_options.DEFAULTS_KEY: service_options.SCHEMA,
     },
     ignored=frozenset({"models"}),
-    unsupported={
-        "include": "pass each file with -c",
-    },
 )
+
+
+def has_effect(key_path: KeyPath) -> bool:
+    """Return whether a value is outside the ignored keys and the extensions of other programs."""
+    if key_path[0] == "services":
+        return key_path[2] in _SERVICE.known
+    return key_path[0] in FILE.known

@@ -69,6 +69,11 @@ def find_options(service: Mapping[str, Any]) -> Iterator[tuple[str, dict[str, st
             yield options.BY_LABEL[label].name, mapping, label
 
 
+def has_artifact(service: Mapping[str, Any]) -> bool:
+    """Return whether the service has an artifact, as an option or as a label."""
+    return any(name == "artifact" and mapping[key] for name, mapping, key in find_options(service))
+
+
 def merge_mappings(base: Mapping[str, str], override: Mapping[str, str]) -> dict[str, str]:
     """Join the mappings that two files set. A later key applies, and an empty value clears all."""
     return {

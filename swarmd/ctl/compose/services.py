@@ -272,7 +272,7 @@ def working_dir(service: Value, context: LoadContext) -> str:
     directory: str = service.get("working_dir", "")
     if not directory or directory.startswith(("/", "{{")) or not images.is_host(service["image"]):
         return directory
-    if artifacts.is_set(service) and is_inner_directory(directory):
+    if service_options.has_artifact(service) and is_inner_directory(directory):
         return normalize_inner_directory(directory)
     return absolute_path(directory, context)
 

@@ -1,4 +1,4 @@
-"""Convert the short syntax of ports, volumes, commands and hosts to the long syntax.
+"""Convert the short syntax of ports, volumes and hosts to the long syntax.
 
 These functions raise ComposeError without a key path. The calling validator adds it.
 """
@@ -14,32 +14,6 @@ PROPAGATIONS: Final = ("rprivate", "private", "rshared", "shared", "rslave", "sl
 CONSISTENCIES: Final = ("default", "consistent", "cached", "delegated")
 _RANGE: Final = re.compile(r"([0-9]{1,5})(?:-([0-9]{1,5}))?", re.ASCII)
 _DRIVE: Final = re.compile(r"[a-zA-Z]:[\\/]", re.ASCII)
-_WORD: Final = re.compile(
-    r"""(?P<space>\s+)|(?P<comment>\#[^\n]*)
-    |(?P<word>(?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|[^\s'"\\])+)""",
-    re.VERBOSE | re.DOTALL,
-)
-_PIECE: Final = re.compile(r"""\\(.)|'([^']*)'|"((?:\\.|[^"\\])*)"|([^\\'"]+)""", re.DOTALL)
-
-
-def split_command(text: str) -> list[str]:
-    """Split a command line as a shell does; in double quotes a backslash escapes any character."""
-    arguments, position = [], 0
-    while position < len(text):
-        match = _WORD.match(text, position)
-        if match is None:
-            raise ComposeError("unterminated quote: close it, or use a list of arguments")
-        if match["word"]:
-            arguments.append(_PIECE.sub(_unquote, match["word"]))
-        position = match.end()
-    return arguments
-
-
-def _unquote(piece: re.Match[str]) -> str:
-    escaped, single, double, plain = piece.groups()
-    if double is not None:
-        return re.sub(r"\\(.)", r"\1", double, flags=re.DOTALL)
-    return next(text for text in (escaped, single, plain) if text is not None)
 
 
 def parse_ports(value: str | int) -> list[dict[str, Any]]:

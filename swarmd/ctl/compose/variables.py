@@ -9,8 +9,8 @@ $$                  A literal dollar sign.
 With a colon (`:-`, `:+`, `:?`), an empty variable is treated as unset.
 
 Defaults can be nested, as in `${A:-${B:-c}}`. As in Docker stacks, a default that contains no `${`
-is literal. With `as_compose`, `$NAME` and `$$` apply there too, unless the default has another `$`:
-`${HASH:-$2y$10$abc}` always preserves the hash.
+is literal, and any other `$` is an error. With `as_compose`, such a `$` is literal, and `$NAME` and
+`$$` apply in a default too, unless it has another `$`: `${HASH:-$2y$10$abc}` preserves the hash.
 """
 
 import re
@@ -20,11 +20,13 @@ from typing import Any, Final
 from swarmd.api.runtime.expansion import MAX_DEPTH, uses_operand
 from swarmd.common import masking
 from swarmd.ctl.compose.errors import ComposeError, KeyPath
+from swarmd.ctl.output.words import LITERAL_BRACES
 
 _NAME: Final = "[_a-zA-Z][_a-zA-Z0-9]*"
 _VARIABLE: Final = re.compile(rf"\$(?:(\$)|({_NAME})|\{{({_NAME})(?:\}}|(:?[-?+])))?", re.ASCII)
 _ONLY_VARIABLES: Final = re.compile(rf"(?:[^$]|\$\$|\${_NAME})*+", re.ASCII)
 _BRACE: Final = re.compile(r"\$\{|\}")
+_ANY_BRACE: Final = re.compile("[{}]")
 _QUOTED: Final = re.compile(r"""(?<!\w)(['"])((?:\\.|[^\\])*?)\1""")
 
 
@@ -38,32 +40,61 @@ class Interpolated(str):
     __slots__ = ()
 
 
+class Unusable(str):
+    """The error of a variable that an env file fails to define. It is raised only on use."""
+
+    __slots__ = ()
+
+
+def look_up(environment: Mapping[str, str], name: str, key_path: KeyPath) -> str | None:
+    """Return the value of a variable, or raise ComposeError if it is unusable."""
+    if isinstance(value := environment.get(name), Unusable):
+        raise ComposeError(str(value), key_path)
+    return value
+
+
+def escape(text: str) -> str:
+    """Return the template for a literal text."""
+    return text if isinstance(text, Unusable) else text.replace("{{", LITERAL_BRACES)
+
+
+def unescape(text: str) -> str:
+    return text if isinstance(text, Unusable) else text.replace(LITERAL_BRACES, "{{")
+
+
+def inserted_chars(text: str, environment: Mapping[str, str]) -> int:
+    """Return an upper bound for the growth of a text by substitution."""
+    names = filter(None, (match[2] or match[3] for match in _VARIABLE.finditer(text)))
+    return sum(len(environment.get(name, "")) for name in names)
+
+
 def interpolate(
-    value: Any,
+    document: Any,
     environment: Mapping[str, str],
     unset: Unset | None = None,
-    key_path: KeyPath = (),
     *,
     as_compose: bool = False,
+    escapes: bool = False,
 ) -> Any:
     """Substitute variables recursively in values, but not in keys, or raise ComposeError.
 
-    Each use of an unset variable without a default is appended to `unset`.
+    Each use of an unset variable without a default is appended to `unset`. With `escapes`, no
+    substituted value becomes a template in a service's environment.
     """
-    if isinstance(value, str):
+
+    def visit(value: Any, key_path: KeyPath) -> Any:
+        if isinstance(value, dict):
+            return {key: visit(item, (*key_path, key)) for key, item in value.items()}
+        if isinstance(value, list):
+            return [visit(item, (*key_path, index)) for index, item in enumerate(value)]
+        if not isinstance(value, str) or "$" not in value:
+            return value
         result = substitute(value, environment, unset, key_path, as_compose=as_compose)
-        return value if result == value else Interpolated(result)
-    if isinstance(value, dict):
-        return {
-            key: interpolate(item, environment, unset, (*key_path, key), as_compose=as_compose)
-            for key, item in value.items()
-        }
-    if isinstance(value, list):
-        return [
-            interpolate(item, environment, unset, (*key_path, i), as_compose=as_compose)
-            for i, item in enumerate(value)
-        ]
-    return value
+        if escapes and key_path[:3:2] == ("services", "environment") and "{{" not in value:
+            result = escape(result)
+        return Interpolated(result)
+
+    return visit(document, ())
 
 
 def substitute(
@@ -74,7 +105,7 @@ def substitute(
     *,
     as_compose: bool = False,
 ) -> str:
-    """Expand one string. Raise ComposeError for a stray `$` or an unset required variable."""
+    """Expand one string. Raise ComposeError for invalid syntax or an unset required variable."""
     parts, position = [], 0
     while match := _VARIABLE.search(text, position):
         parts.append(text[position : match.start()])
@@ -82,14 +113,15 @@ def substitute(
         escaped, plain, braced, operator = match.groups()
         name, operand = plain or braced, ""
         if operator:
-            end = _find_closing_brace(text, position, key_path)
+            end = _find_closing_brace(text, position, key_path, as_compose=as_compose)
             operand, position = text[position:end], end + 1
-        if not escaped and (not name or position > len(text)):
+        if escaped or (as_compose and not name and not text.startswith("{", position)):
+            parts.append("$")
+            continue
+        if not name or position > len(text):
             reason = f"invalid variable syntax at character {match.start() + 1}"
             raise ComposeError(f"{reason}; write $$ for a literal $", key_path)
-        if escaped:
-            parts.append("$")
-        elif uses_operand(operator, environment.get(name)):
+        if uses_operand(operator, value := look_up(environment, name, key_path)):
             if "${" in operand or (as_compose and _ONLY_VARIABLES.fullmatch(operand)):
                 operand = substitute(operand, environment, unset, key_path, as_compose=as_compose)
             if operator.endswith("?"):
@@ -97,10 +129,19 @@ def substitute(
                 raise ComposeError(f"the variable {name} must be set{detail}", key_path)
             parts.append(operand)
         elif not (operator and operator.endswith("+")):
-            if unset is not None and not operator and name not in environment:
+            if unset is not None and value is None:
                 unset.append((name, key_path))
-            parts.append(environment.get(name, ""))
+            parts.append(value or "")
     return "".join((*parts, text[position:]))
+
+
+def with_location(
+    error: ComposeError, file: str, line: int, unset: Unset, references: Mapping[str, str]
+) -> ComposeError:
+    """Copy the error, adding its location and any unset variables used in the value."""
+    names = dict.fromkeys(name for name, location in unset if location == error.key_path)
+    reason = "; ".join([error.reason, *(f"{name} is not set" for name in names)])
+    return ComposeError(hide(reason, references), error.key_path, file=file, line=line)
 
 
 def placeholders(
@@ -112,7 +153,8 @@ def placeholders(
             break  # the short syntax and merged lists have other paths than the canonical form
         document = document[key]
     names = (match[2] or match[3] or "" for match in _VARIABLE.finditer(str(document)))
-    return {environment[name]: f"${{{name}}}" for name in names if name in environment}
+    values = {environment[name]: f"${{{name}}}" for name in names if name in environment}
+    return {value: name for value, name in values.items() if not isinstance(value, Unusable)}
 
 
 def hide(message: str, references: Mapping[str, str]) -> str:
@@ -129,13 +171,13 @@ def hide(message: str, references: Mapping[str, str]) -> str:
     return _QUOTED.sub(hide_part, masking.replace_values(message, references))
 
 
-def _find_closing_brace(text: str, start: int, key_path: KeyPath) -> int:
+def _find_closing_brace(text: str, start: int, key_path: KeyPath, *, as_compose: bool) -> int:
     """Return the index of the matching closing brace, or the text's length if there is none."""
     depth = 1
-    for brace in _BRACE.finditer(text, start):
-        depth += 1 if brace[0] == "${" else -1
+    for brace in (_ANY_BRACE if as_compose else _BRACE).finditer(text, start):
+        depth += -1 if brace[0] == "}" else 1
         if not depth:
             return brace.start()
         if depth > MAX_DEPTH:
             raise ComposeError(f"variables are nested more than {MAX_DEPTH} deep", key_path)
-    return len(text)
+    return _find_closing_brace(text, start, key_path, as_compose=False) if as_compose else len(text)

@@ -17,6 +17,8 @@ from swarmd.ctl.compose.text import MAX_FILE_BYTES, decode
 
 MAX_VALUES: Final = 200_000
 """The maximum number of values after alias expansion. 1,000 services need about half of it."""
+MAX_CHARS: Final = 16 << 20
+"""The maximum length of all keys and values after alias expansion."""
 MAX_DEPTH: Final = 64
 _MAX_NUMBER_LENGTH: Final = 32
 _CORE_TAG_PREFIX: Final = "tag:yaml.org,2002:"
@@ -73,6 +75,8 @@ class _Node:
     merge_tag: str = ""
     size: int = 1
     """The number of values in this subtree after alias expansion."""
+    chars: int = 0
+    """Their total length."""
 
 
 def read(name: str, data: bytes) -> Document:
@@ -180,7 +184,7 @@ class _Composer:
             node.merge_tag, event.tag = event.tag, None
             event.implicit = (not getattr(event, "style", None), False)
         if isinstance(event, yaml.ScalarEvent):
-            node.value = _read_scalar(event, line)
+            node.value, node.chars = _read_scalar(event, line), len(event.value)
         else:
             self._read_collection(event, node)
         if event.anchor is not None:
@@ -206,6 +210,10 @@ class _Composer:
             raise _DocumentError(
                 f"has more than {MAX_VALUES} values after alias expansion", node.line
             )
+        node.chars = sum(child.chars for child in children)
+        if node.chars > MAX_CHARS:
+            reason = f"is larger than {MAX_CHARS >> 20} MiB after alias expansion"
+            raise _DocumentError(reason, node.line)
         if isinstance(event, yaml.MappingStartEvent):
             node.keys, node.items = children[::2], children[1::2]
         else:

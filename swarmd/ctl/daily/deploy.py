@@ -65,8 +65,8 @@ async def deploy(
     The default is the compose.yml or docker-compose.yml of this directory. Later files override
     earlier ones. Only the programs that have changed are restarted.
 
-    For a new stack, this asks once whether to use .env and compose.override.yml. The stack
-    remembers the answer, and also any --env-file that you name on a terminal.
+    This asks once whether to use .env and compose.override.yml. The stack remembers the answer,
+    and also any --env-file that you name on a terminal. Until then, a script must name its files.
 
     FILE can also be this server's supervisord.conf. swarmd then replaces that supervisord, and
     supervisorctl keeps working.
@@ -140,9 +140,7 @@ class _Project:
         try:
             name = name or await self._guess_name(sources, stacks)
             stored = (await self._history(name)).file_choices if name in stacks else FileChoices()
-            remembers = optional_files.is_interactive() and not self.dry_run
-            is_new = name not in stacks
-            chooser = optional_files.Chooser(name, stored, is_new=is_new, remembers=remembers)
+            chooser = optional_files.Chooser(name, stored, dry_run=self.dry_run)
             sources = chooser.choose(sources, finds_override=self.finds_override)
             name = self.name or _declared_name(sources) or name
         except SwarmError:

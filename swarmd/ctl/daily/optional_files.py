@@ -1,7 +1,7 @@
 """Decide whether `deploy` reads `.env` and the override file, which Compose always reads.
 
-They often have a developer's settings, and scripts rely on them being ignored. A stack therefore
-uses them only after a person has chosen so, and remembers that choice.
+They often have a developer's settings. A stack therefore uses them only after a person has chosen
+so, and remembers that choice. Until then, a script must state its choice each time.
 """
 
 import contextlib
@@ -56,23 +56,16 @@ def warn_about_settings(sources: Sources, stack: str, *, has_files: bool, has_na
 class Chooser:
     """Completes the sources of one deployment. It may ask, so it must not run in a thread."""
 
-    def __init__(self, stack: str, stored: FileChoices, *, is_new: bool, remembers: bool) -> None:
+    def __init__(self, stack: str, stored: FileChoices, *, dry_run: bool) -> None:
         self.choices = FileChoices()
         self.choices.CopyFrom(stored)
         self.recalled: list[str] = []
         """The files that are used because of an earlier choice."""
         self._stack = stack
-        self._is_new = is_new
-        self._remembers = remembers
+        self._remembers = is_interactive() and not dry_run
 
     def choose(self, sources: Sources, *, finds_override: bool) -> Sources:
-        """Return the sources to deploy. Raise SwarmError if a remembered file is missing."""
-        sources = self._complete(sources, finds_override=finds_override)
-        read = {_relative(path, sources.directory) for path in (*sources.paths, *sources.env_paths)}
-        self.choices.last_read[:] = sorted(read.intersection((".env", *_OVERRIDES)))
-        return sources
-
-    def _complete(self, sources: Sources, *, finds_override: bool) -> Sources:
+        """Return the sources to deploy. Raise SwarmError if a file is missing or undecided."""
         if sources.env_paths:
             self._note_env_files(sources)
         elif self.choices.env_files.paths:
@@ -83,9 +76,9 @@ class Chooser:
             return sources
         for path in _find_dotenv(sources):
             candidate = replace(sources, env_paths=(path,))
-            flag = f"add --env-file {shlex.quote(path)}"
+            how = f"add --env-file {shlex.quote(path)}", f"add --env-file {os.devnull}"
             effect = file_effects.of_variables(sources, candidate)
-            if self._accepts("env_files", path, effect, flag):
+            if self._accepts("env_files", path, effect, *how):
                 return candidate
         return sources
 
@@ -105,20 +98,23 @@ class Chooser:
             warn_wrapped(f"{earlier[0]} is not read, although {self._stack} was deployed with it")
             if self._remembers:
                 self._store("override", [])
+        elif found and self._remembers and not named:
+            self._store("override", [])
         return sources
 
     def _add_override(self, sources: Sources) -> Sources:
         first = shlex.quote(sources.paths[0])
+        skip = words.command(f"deploy {first}")
         if self.choices.HasField("override"):
-            advice = f"run `{words.command(f'deploy {first}')}` on a terminal to do without it"
+            advice = f"run `{skip}` on a terminal to do without it"
             paths = self._recall("override", sources, advice)
             return replace(sources, paths=(*sources.paths, *paths))
         for path in _find_override(sources):
             candidate = replace(sources, paths=(*sources.paths, path))
-            command = f"run `{words.command(f'deploy {first} {shlex.quote(path)}')}`"
+            use = f"run `{words.command(f'deploy {first} {shlex.quote(path)}')}`"
             env_paths = sources.env_paths or _find_dotenv(sources)
             effect = file_effects.of_override(sources, candidate, env_paths)
-            if self._accepts("override", path, effect, command):
+            if self._accepts("override", path, effect, use, f"run `{skip}`"):
                 return candidate
         return sources
 
@@ -133,13 +129,17 @@ class Chooser:
             self.recalled.append(path)
         return paths
 
-    def _accepts(self, kind: str, path: str, effect: str, how: str) -> bool:
-        """Ask about a file that has an effect, or else warn that it is skipped."""
+    def _accepts(self, kind: str, path: str, effect: str, use: str, skip: str) -> bool:
+        """Ask about a file that has an effect. In a script, raise FailedPreconditionError."""
         if not effect:
             return False
-        is_dropped = Path(path).name in self.choices.last_read  # a script has deployed with it
-        if not (self._remembers and (self._is_new or is_dropped)):
-            warn_wrapped(f"{path} is not read, although it {effect}. To use it, {how}")
+        if not is_interactive():
+            raise FailedPreconditionError(
+                f"{path} {effect}. To use it, {use}. To deploy without it, {skip}. On a terminal,"
+                " the stack remembers your choice"
+            )
+        if not self._remembers:
+            warn_wrapped(f"this dry run does not read {path}, which {effect}. To use it, {use}")
             return False
         echo_wrapped(f"{path} {effect}.", err=True)
         is_used = _confirm(f"Use it for {self._stack}, now and in later deployments?")

@@ -16,8 +16,8 @@ from supervisor.datatypes import RestartUnconditionally, RestartWhenExitUnexpect
 from swarmd.api import labels
 from swarmd.api.networking import sockets
 from swarmd.api.settings.options import OPTIONS
+from swarmd.ctl.compose import commands
 from swarmd.ctl.compose.errors import ComposeError
-from swarmd.ctl.compose.short_syntax import split_command
 from swarmd.ctl.importers import supervisor_keys, supervisor_logging
 from swarmd.ctl.importers.directives import Notice
 from swarmd.ctl.importers.draft import (
@@ -174,7 +174,8 @@ def _command(program: Program) -> str | list[str]:
         if not arguments:
             raise ValueError("must not be empty")
     with suppress(ComposeError):
-        if split_command(line) == arguments:
+        is_same = commands.split(line) == commands.split(line, as_compose=True) == arguments
+        if is_same and not commands.find_operator(line):
             return line
     # Only a string is split after interpolation, which lets a variable hold several arguments.
     return _COMMAND_PIECE.sub(_requote, line) if variable_names(line) else arguments

@@ -54,7 +54,7 @@ def of_variables(without: Sources, candidate: Sources) -> str:
     lookups = _RecordedLookups(context.environment)
     if (full := _load(candidate, replace(context, environment=lookups))) == plain:
         return ""
-    used = sorted(lookups.names & candidate.variables().values.keys() - os.environ.keys())
+    used = sorted(lookups.names & context.environment.keys() - os.environ.keys())
 
     def matters(name: str) -> bool:
         others = {key: text for key, text in context.environment.items() if key != name}

@@ -29,8 +29,12 @@ class FileVariables(NamedTuple):
 
 
 def read(paths: Sequence[str], *, prefers_files: bool = False) -> FileVariables:
-    """Read the files, or raise SwarmError."""
-    files = [(path, _read_file(path)) for path in paths]
+    """Read the files of `start` or of a supervisord.conf, or raise SwarmError."""
+    return parse([(path, read_bytes(path)) for path in paths], prefers_files=prefers_files)
+
+
+def parse(files: Sequence[tuple[str, bytes]], *, prefers_files: bool = False) -> FileVariables:
+    """Parse files in the format that expands only `${NAME}`, or raise SwarmError."""
     warnings: list[str] = []
     values = env_files.merge_dotenv(files, os.environ, warnings.append, prefers_files=prefers_files)
     old = dict(item for path, data in files for item in env_files.parse_dotenv(data, path).items())
@@ -38,7 +42,7 @@ def read(paths: Sequence[str], *, prefers_files: bool = False) -> FileVariables:
     return FileVariables(values, {name: old[name] for name in changed}, warnings)
 
 
-def _read_file(path: str) -> bytes:
+def read_bytes(path: str) -> bytes:
     try:
         data = read_file(Path(path))
     except OSError as error:
@@ -65,13 +69,15 @@ async def change_warnings(control: Control, stack: Stack, variables: FileVariabl
         if any(old.count(literal) > new.count(literal) for old, new in pairs):
             changed.add(name)
         for key, secret in secrets.items():
-            if stack.secrets[key].data == value and await _has_data(control, secret, literal):
+            if stack.secrets[key].data == value and await has_data(control, secret, literal):
                 changed.add(name)
     return [env_files.describe_expansion("--env-file", changed)] if changed else []
 
 
-async def _has_data(control: Control, secret: api.Secret, data: bytes) -> bool:
-    request = GetSecretMatchRequest(secret_id=secret.id, sha256=hashlib.sha256(data).digest())
+async def has_data(control: Control, item: api.Secret | api.Config, data: bytes) -> bool:
+    if isinstance(item, api.Config):
+        return bool(item.spec.data == data)
+    request = GetSecretMatchRequest(secret_id=item.id, sha256=hashlib.sha256(data).digest())
     try:
         return bool((await call_releases(control, "GetSecretMatch", request)).matches)
     except UnimplementedError:

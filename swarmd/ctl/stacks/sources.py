@@ -2,12 +2,13 @@
 
 import os
 import sys
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 from swarmd.ctl import release_links
-from swarmd.ctl.compose import other_formats, yaml_reader
+from swarmd.ctl.compose import env_file, other_formats, yaml_reader
 from swarmd.ctl.compose.project import LoadContext, read_file
 from swarmd.ctl.compose.text import MAX_FILE_BYTES
 from swarmd.ctl.stacks import file_variables
@@ -26,7 +27,7 @@ class Sources:
     is_release: bool = False
     """Whether relative paths lead to the present target of a link, so that a rollback has it."""
     _documents: dict[str, yaml_reader.Document] = field(default_factory=dict)
-    _variables: dict[tuple[str, ...], file_variables.FileVariables] = field(default_factory=dict)
+    _env_data: dict[str, bytes] = field(default_factory=dict)
 
     @property
     def directory(self) -> Path:
@@ -43,14 +44,24 @@ class Sources:
         return release_links.resolve(named) if ".." in named.parts else named
 
     def variables(self) -> file_variables.FileVariables:
-        """Return the variables of the `.env` files, or raise SwarmError."""
-        if self.env_paths not in self._variables:
-            self._variables[self.env_paths] = file_variables.read(self.env_paths)
-        return self._variables[self.env_paths]
+        """Return the `.env` files as a supervisord.conf reads them, and as 0.8.0 did."""
+        return file_variables.parse(self._env_files())
 
-    def context(self) -> LoadContext:
-        environment = self.variables().values | dict(os.environ)
+    def context(
+        self, warn: Callable[[str], object] = lambda _: None, stack: str = ""
+    ) -> LoadContext:
+        """Return the context with the variables of the `.env` files, or raise SwarmError."""
+        values = {"COMPOSE_PROJECT_NAME": stack} if stack and self.as_compose else {}
+        for path, data in self._env_files():
+            env_file.parse(path, data, os.environ, values, None if self.as_compose else warn)
+        environment = values | dict(os.environ)
         return LoadContext(self.directory, environment, read_file, as_compose=self.as_compose)
+
+    def _env_files(self) -> list[tuple[str, bytes]]:
+        for path in self.env_paths:
+            if path not in self._env_data:
+                self._env_data[path] = file_variables.read_bytes(path)
+        return [(path, self._env_data[path]) for path in self.env_paths]
 
     def documents(self) -> tuple[yaml_reader.Document, ...]:
         """Return the parsed Compose files, or raise SwarmError."""

@@ -52,19 +52,80 @@ def ask(shell, line, typed="", **variables):
     return " ".join(screen.split())
 
 
-def test_script_and_older_stack_get_a_warning(node, shell):
+def test_script_must_choose(node, shell):
     (shell.directory / ".env").write_text(DOTENV)
     (shell.directory / "compose.override.yml").write_text(OVERRIDE)
-    for output in (ask(shell, "deploy", CI="1"), shell.run("deploy"), ask(shell, "deploy")):
-        assert "it would change BARE, KEY. To use it, add --env-file .env" in output
-        assert "it would change service web. To use it, run `swarmd deploy compose.yml" in output
-        assert not re.search(r"hunter22|y/n", output)
-        assert (variable(node, "KEY"), variable(node, "MODE")) == ("changeme", None)
-    shell.run("deploy --env-file .env")
-    assert ".env is not read" in shell.run("deploy")
+    assert shell.screen("deploy", "", CI="1")[1] == 1
+    output = shell.run("deploy", 1)
+    assert "compose.override.yml would change service web" in output
+    assert re.findall("`swarmd (.*?)`", output) == [
+        "deploy compose.yml compose.override.yml",
+        "deploy compose.yml",
+    ]
+    for flags in ("--dry-run", ""):
+        output = shell.run(f"deploy compose.yml {flags}", 1)
+        assert ".env would change BARE, KEY. To use it, add --env-file .env." in output
+        assert "add --env-file /dev/null" in output
+        assert "hunter22" not in output
+    assert not node.settled()
+    shell.run("deploy compose.yml --env-file /dev/null")
+    assert (variable(node, "KEY"), variable(node, "MODE")) == ("changeme", None)
+    shell.run("deploy compose.yml --env-file .env")
+    shell.run("deploy compose.yml", 1)
+    assert variable(node, "KEY") == "hunter22"
     ask(shell, "deploy --env-file .env compose.yml compose.override.yml")
     assert "warning" not in shell.run("deploy").lower()
     assert (variable(node, "KEY"), variable(node, "MODE")) == ("hunter22", "debug")
+
+
+def test_unset_variable_is_refused(node, shell):
+    (shell.directory / "compose.yml").write_text(COMPOSE.replace(":-changeme", ""))
+    ask(shell, "deploy", KEY="hunter22")
+    output = shell.run("deploy", 1)
+    assert re.search(r"compose.yml:8: KEY is not set.*\$\{KEY:-}.*\$\$KEY", output)
+    assert variable(node, "KEY") == "hunter22"
+
+
+@pytest.mark.parametrize("flags", ["", "--env-file .env"])
+def test_secret_with_a_dollar_sign_reaches_the_program(node, shell, flags):
+    key = "django-insecure-a$b1#c$$(d)$2b$10$x="
+    (shell.directory / ".env").write_text(f"SECRET_KEY={key}\n")
+    (shell.directory / "compose.yml").write_text(
+        COMPOSE.partition("    environment")[0]
+        + "x-swarmd-defaults: {secret_env_file: app}\nsecrets: {app: {file: .env}}"
+    )
+    assert "warning" not in shell.run(f"deploy {flags}").lower()
+    assert variable(node, "SECRET_KEY") == key
+
+
+def test_value_of_an_existing_service_does_not_change_by_its_reading(node, shell):
+    file, env_file = shell.directory / "compose.yml", shell.directory / "app.env"
+    text = COMPOSE.partition("    environment")[0] + "    env_file: [app.env]\n"
+    file.write_text(text)
+    env_file.write_text('DB="hunter22"  # main\nPLAIN=1\n')
+    assert node.ctl("stack", "deploy", "-c", str(file), "shop").returncode == 0
+    before = node.settled()
+    output = shell.run("deploy", 1)
+    assert "would change the variable DB of shop_web." in output
+    assert "format: raw" in output
+    assert "hunter22" not in output
+    file.write_text(text.replace("app.env", "{path: app.env, format: raw}"))
+    shell.run("deploy")
+    assert node.settled() == before
+    file.write_text(text)
+    env_file.write_text('DB=hunter22\nSALT=k7{{Qz\nPEM="a\nb"  # new\n')
+    shell.run("deploy")
+    assert [variable(node, name) for name in ("DB", "SALT", "PEM")] == [
+        "hunter22",
+        "k7{{Qz",
+        "a\nb",
+    ]
+
+
+@pytest.mark.parametrize("command", ["sleep 1d && true", "sleep 1d >log", "sleep 1d; true"])
+def test_shell_operator_is_refused(shell, command):
+    (shell.directory / "compose.yml").write_text(COMPOSE.replace("sleep 1d", command))
+    assert re.search(r"compose.yml:6: services.web.command: .*sh -c", shell.run("deploy", 1))
 
 
 def test_terminal_asks_before_it_drops_the_file_of_a_script(node, shell):
@@ -136,7 +197,7 @@ def test_command_moves_to_a_file(node, shell):
     assert f"shop_bot\n  runs as {user}, in /\n" in output
     assert "resolves to" not in output
     assert f"as {user}, in /\n" in shell.run("status bot")
-    assert "PYTHONUNBUFFERED=1" in shell.run("logs bot")
+    assert shell.run("logs bot").endswith("| 1\n")
     assert shell.run("logs web") == ""
     assert "stack/shop or service/shop" in shell.run("stop shop", 1)
     assert shell.run("logs shop") == ""  # The stack's bot has printed a line.

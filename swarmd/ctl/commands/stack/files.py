@@ -1,6 +1,7 @@
 """The `swarmctl stack deploy` and `config` commands, which read Compose files."""
 
 import asyncio
+import contextlib
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -38,6 +39,7 @@ from swarmd.ctl.stacks import (
     linked_paths,
     new_programs,
     obsolete,
+    readings,
     rollout,
 )
 from swarmd.ctl.stacks.deploy import (
@@ -178,15 +180,16 @@ async def deploy(
         rollback_on_failure=rollback_on_failure,
         file_choices=choices,
     )
-    variables = await asyncio.to_thread(sources.variables)
-    _warn(*variables.warnings)
     if path := await asyncio.to_thread(detection.find_file, control.settings, sources.paths):
         from swarmd.ctl.supervisord.deploy import deploy_file  # noqa: PLC0415 - slow to import
 
+        variables = await asyncio.to_thread(sources.variables)
+        _warn(*variables.warnings)
         return await deploy_file(control, path, variables.values, request, options, dry_run=dry_run)
+    context = await asyncio.to_thread(sources.context, _warn, name)
     members = await wait_for_reports(lambda: list_all(control, "node"))
     networks = await list_all(control, "network")
-    context = with_cluster_networks(sources.context(), members, networks)
+    context = with_cluster_networks(context, members, networks)
     context = replace(context, is_only_node=len(members) == 1 and not control.settings.hosts)
     current = await list_stack_objects(control, "service", name)
     if not context.attaches_host_processes:
@@ -197,9 +200,11 @@ async def deploy(
     if not current:
         kept = await kept_defaults.choose(control, name, source, is_cluster=len(members) > 1)
     context = replace(context, source=source, kept=kept)
-    desired = await asyncio.to_thread(_read_stack, name, sources, context)
+    desired = await asyncio.to_thread(_read_stack, name, sources, context, current)
     if not current and (other := await kept_defaults.adopt_data_owner(control, kept, desired)):
-        desired = await asyncio.to_thread(_read_stack, name, sources, replace(context, kept=other))
+        context = replace(context, kept=other)
+        desired = await asyncio.to_thread(_read_stack, name, sources, context, current)
+    await readings.check_unchanged(control, desired, sources, context, current)
     if not control.settings.hosts:
         linked_paths.label_services(desired, sources.project)
     _warn(*desired.notices, *excluded_node_warnings(desired, members, networks))
@@ -210,7 +215,8 @@ async def deploy(
     credentials = await _find_credentials(desired) if with_registry_auth else {}
     settings = DeploySettings(prune, credentials, resolve_image, empty_data=empty_data)
     settings = await limited.check(control, desired, settings)
-    _warn(*await file_variables.change_warnings(control, desired, variables))
+    with contextlib.suppress(InvalidArgumentError):  # 0.5.0 did not accept these files either
+        _warn(*await file_variables.change_warnings(control, desired, sources.variables()))
     request.directory = as_text(sources.project)
     if dry_run:
         return await rollout.preview(control, desired, settings, members)
@@ -233,9 +239,13 @@ async def _find_credentials(desired: Stack) -> dict[str, str]:
     return credentials
 
 
-def _read_stack(name: str, sources: Sources, context: LoadContext) -> Stack:
+def _read_stack(
+    name: str, sources: Sources, context: LoadContext, current: readings.Services
+) -> Stack:
     project = load_documents(sources.documents(), context)
+    project.require_variables(context)
     desired = build_stack(name, project, context)
+    readings.check_operators(desired, project, current)
     check_host_services(desired, project, context)
     if (declared := project.value.get("name", name)) != name:
         notice = f"ignoring the name {declared} in the file, because the command names the stack"
@@ -262,11 +272,11 @@ def config(
     """Print the merged Compose files with variables substituted"""
     sources = _sources(files, env_paths)
     try:
-        context = sources.context()
+        context = sources.context(_warn)
         project = load_documents(sources.documents(), context, interpolate=not skip_interpolation)
     except SwarmError as error:
         raise click.ClickException(str(error)) from error
-    _warn(*sources.variables().warnings, *project.notices)
+    _warn(*project.notices)
     value = {key: item for key, item in project.value.items() if key != "name"}  # as in Docker
     if context.directory != Path.cwd() and not skip_interpolation:
         value = with_absolute_paths(value, context)

@@ -10,7 +10,7 @@ import yaml
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from swarmd.ctl.compose import service_options, short_syntax, validators, yaml_reader
+from swarmd.ctl.compose import commands, service_options, validators, yaml_reader
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.project import load
 from swarmd.ctl.compose.schema import FILE
@@ -135,7 +135,7 @@ def test_written_project_round_trips(value: Any):
 @given(st.lists(st.text(alphabet=st.characters(exclude_characters="\0"))))
 def test_quoted_arguments_round_trip(args: list[str]):
     quoted = " ".join('"' + arg.replace("\\", "\\\\").replace('"', '\\"') + '"' for arg in args)
-    assert args == short_syntax.split_command(quoted)
+    assert args == commands.split(quoted) == commands.split(quoted, as_compose=True)
 
 
 @pytest.mark.parametrize("text", ["yes", "0o17", "1e3", "08", "~", "a: b", "#x", "é\u2028", "null"])

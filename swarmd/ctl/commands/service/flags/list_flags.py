@@ -91,7 +91,7 @@ def _read_env_file(path: str) -> dict[str, str]:
             data = file.read(MAX_FILE_BYTES + 1)
         if len(data) > MAX_FILE_BYTES:
             raise click.BadParameter(f"{path} is too long", param_hint="--env-file")
-        return env_file.parse(path, data, os.environ)
+        return env_file.parse_raw(path, data, os.environ)
     except OSError as error:
         reason = f"cannot read {path}: {error.strerror}"
         raise click.BadParameter(reason, param_hint="--env-file") from error
