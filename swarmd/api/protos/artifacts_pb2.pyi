@@ -415,6 +415,7 @@ class ListRetainedRequest(_message.Message):
     IMAGES_FIELD_NUMBER: _builtins.int
     LIST_SPARE_FIELD_NUMBER: _builtins.int
     BUILDS_FIELD_NUMBER: _builtins.int
+    SERVICE_IDS_FIELD_NUMBER: _builtins.int
     list_spare: _builtins.bool
     """The node is short of disk space, and needs `spare`."""
     @_builtins.property
@@ -433,6 +434,10 @@ class ListRetainedRequest(_message.Message):
     def builds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The IDs of images that may be local builds."""
 
+    @_builtins.property
+    def service_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The services whose anonymous volumes the node keeps."""
+
     def __init__(
         self,
         *,
@@ -441,10 +446,11 @@ class ListRetainedRequest(_message.Message):
         images: _abc.Iterable[_builtins.str] | None = ...,
         list_spare: _builtins.bool = ...,
         builds: _abc.Iterable[_builtins.str] | None = ...,
+        service_ids: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["builds", b"builds", "images", b"images", "links", b"links", "list_spare", b"list_spare", "names", b"names"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["builds", b"builds", "images", b"images", "links", b"links", "list_spare", b"list_spare", "names", b"names", "service_ids", b"service_ids"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -460,6 +466,7 @@ class ListRetainedResponse(_message.Message):
     SPARE_FIELD_NUMBER: _builtins.int
     RECORDED_BUILDS_FIELD_NUMBER: _builtins.int
     UNUSED_BUILDS_FIELD_NUMBER: _builtins.int
+    REMOVED_SERVICE_IDS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -484,6 +491,10 @@ class ListRetainedResponse(_message.Message):
 
     @_builtins.property
     def unused_builds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def removed_service_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Those of `service_ids` that no longer exist. Managers before 0.9.0 return none."""
+
     def __init__(
         self,
         *,
@@ -493,10 +504,11 @@ class ListRetainedResponse(_message.Message):
         spare: _abc.Iterable[_builtins.str] | None = ...,
         recorded_builds: _abc.Iterable[_builtins.str] | None = ...,
         unused_builds: _abc.Iterable[_builtins.str] | None = ...,
+        removed_service_ids: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "obsolete_links", b"obsolete_links", "recorded_builds", b"recorded_builds", "spare", b"spare", "unused_builds", b"unused_builds", "unused_images", b"unused_images"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "obsolete_links", b"obsolete_links", "recorded_builds", b"recorded_builds", "removed_service_ids", b"removed_service_ids", "spare", b"spare", "unused_builds", b"unused_builds", "unused_images", b"unused_images"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,4 +1,4 @@
-"""Anonymous volumes, which the replacement of a task does not inherit.
+"""Anonymous volumes, which the replacement of a task inherits only with `keep_volumes`.
 
 A spec does not show those that its image declares. A swarmd node whose engine is in swarm mode,
 as during a migration, therefore lists those of the engine's containers in its description.
@@ -10,11 +10,18 @@ from posixpath import normpath
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.api import tasks
 from swarmd.api.scheduling.node_problems import clean
+from swarmd.api.settings import options
 
 SERVICE_LABEL: Final = "com.docker.swarm.service.id"
 _PLUGIN: Final = "AnonymousVolume"
 _GENERATED_NAME: Final = re.compile(r"[a-f0-9]{64}")
+
+
+def are_kept(task: api.Task) -> bool:
+    """Return whether a container's task inherits the volumes. A job's runs are independent."""
+    return options.of_task(task).keep_volumes and not tasks.belongs_to_job(task)
 
 
 def is_generated(name: str) -> bool:

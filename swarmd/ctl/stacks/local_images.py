@@ -91,30 +91,6 @@ def describe_unseen(specs: Mapping[str, api.ServiceSpec], builds: Mapping[str, B
     )
 
 
-def volume_warnings(specs: Iterable[api.ServiceSpec]) -> list[str]:
-    """Name the anonymous volumes, which Compose keeps and a cluster does not. This blocks."""
-    specs = [
-        spec
-        for spec in specs
-        if _is_container(spec.task.container.image)
-        and spec.WhichOneof("mode") in ("replicated", "global")
-    ]
-
-    def find(client: Any) -> set[tuple[str, str]]:
-        return {
-            (image, path)
-            for image in {spec.task.container.image for spec in specs}
-            for path in (_inspect(client, image).get("Config") or {}).get("Volumes") or ()
-        }
-
-    declared, warnings = local_engine.query(find) if specs else set(), []
-    for spec in specs:
-        paths = (path for image, path in declared if image == spec.task.container.image)
-        if loss := anonymous_volumes.describe_loss(spec.task, paths):
-            warnings.append(f"at each restart, {spec.annotations.name} {loss}")
-    return warnings
-
-
 def _is_container(image: str) -> bool:
     return bool(image) and not images.is_host(image)
 

@@ -1,6 +1,5 @@
 """What `deploy` checks and prints for the services that it adds to a stack."""
 
-import asyncio
 from collections.abc import Sequence
 from functools import partial
 
@@ -17,7 +16,7 @@ from swarmd.ctl.client.resolve import list_all, list_named, list_stack_objects
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output import words
-from swarmd.ctl.stacks import local_images, new_volumes
+from swarmd.ctl.stacks import new_volumes
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc.lists import if_supported
 
@@ -46,8 +45,6 @@ async def check(
     node_id = await _find_local_node(control) if added else ""
     list_nodes = partial(list_all, control, "node")
     for text in await new_volumes.check(added, list_nodes, SystemClock(), node_id):
-        warn(text)
-    for text in await asyncio.to_thread(local_images.volume_warnings, stack.services.values()):
         warn(text)
     if await list_named(control, "service", [stack.name]):
         warn(

@@ -1,4 +1,8 @@
-"""A replica keeps its volume while its Docker Engine or its node restarts."""
+"""A replica keeps its volumes while its task, its Docker Engine or its node restarts."""
+
+import json
+import os
+import signal
 
 import pytest
 
@@ -6,6 +10,7 @@ from swarmd.api.conditions import TaskCondition
 from tests.support.nodes.cluster import RealNode, wait
 from tests.support.nodes.exec_client import run_ctl
 from tests.support.nodes.sandbox import SECONDS, ctl
+from tests.support.nodes.shell import Shell
 from tests.support.servers.docker_engine import IMAGE, docker_daemon
 
 pytestmark = pytest.mark.timeout(240)
@@ -98,3 +103,54 @@ def test_replica_returns_to_its_volume(cluster, tmp_path):
     wait(manager.running, "the stack", SECONDS)
     assert "shop_db.1: its data (shop_rows) stays behind on one" in deploy("two", "--dry-run")
     manager.remove_service(manager.tasks()[0].service_id)
+
+
+RECORDER = """trap 'sleep 0.5; echo stop >>/db/events; exit' TERM
+echo start >>/db/events; echo >>/spool/starts; sleep 1000 & wait"""
+
+
+def test_replica_keeps_its_anonymous_volumes_for_one_container_at_a_time(dockerd, tmp_path):
+    def deploy(version, check="true", status=0):
+        app = {
+            "image": "127.0.0.1:1/kept",
+            "command": ["sh", "-c", RECORDER],
+            "environment": {"V": version},
+            "volumes": ["/spool"] if version == "1" else [],
+            "healthcheck": {"test": check, "interval": "200ms", "retries": 5},
+            "deploy": {"update_config": {"monitor": "100ms", "order": "start-first"}},
+        }
+        (tmp_path / "compose.yml").write_text(json.dumps({"services": {"app": app}}))
+        shell.run("deploy --name kept", status, DOCKER_HOST=dockerd.address)
+
+    def read(path="/db/events"):
+        node.settled()
+        return run_ctl(node, "exec", "kept_app", "cat", path).stdout.decode()
+
+    def volumes():
+        return {volume["Name"] for volume in client.volumes()["Volumes"] or ()}
+
+    with dockerd.client() as client, RealNode(f"--engine-addr={dockerd.address}") as node:
+        base = client.create_container(IMAGE, "true")
+        client.commit(base, "127.0.0.1:1/kept", "latest", changes=["VOLUME /db/"])
+        client.remove_container(base)
+        shell, others = Shell(node, tmp_path), volumes()
+        node.run()
+        deploy("1")
+        ((crashed, pid),) = node.settled().items()
+        os.kill(pid, signal.SIGKILL)
+        wait(lambda: node.running().keys() - {crashed}, "the replacement", SECONDS)
+        assert ("start\nstart\n", "\n\n") == (read(), read("/spool/starts"))
+
+        deploy("2")
+        assert ["start", "start", "stop", "start"] == read().split()
+        deploy("3", check="false", status=1)
+        events = read().split()[1:]
+        assert ["start", "stop"] * (len(events) // 2) + ["start"] == events
+        assert b"2\n" == run_ctl(node, "exec", "kept_app", "sh", "-c", "echo $V").stdout
+
+        shell.run("stop kept")
+        shell.run("start kept")
+        assert [*events, "stop", "start"] == read().split()[1:]
+        assert 2 == len(volumes() - others)
+        shell.run("rm kept")
+        wait(lambda: others == volumes(), "the deletion of the volumes", SECONDS)

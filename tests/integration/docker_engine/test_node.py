@@ -236,7 +236,6 @@ def test_deployment_notices_a_local_image_that_was_built_again(node, dockerd, tm
 
     def deploy():
         output = Shell(node, tmp_path).run("deploy --name built", DOCKER_HOST=dockerd.address)
-        assert "would lose its anonymous volume at /db" in " ".join(output.split())
         return "Nothing changed" in output, version()
 
     def version():

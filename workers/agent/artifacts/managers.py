@@ -55,6 +55,11 @@ class Managers:
         response = await self._list_retained(ListRetainedRequest(builds=image_ids))
         return set(response.recorded_builds), set(response.unused_builds)
 
+    async def removed_services(self, service_ids: set[str]) -> set[str]:
+        """Return the services that no longer exist, or raise SwarmError."""
+        response = await self._list_retained(ListRetainedRequest(service_ids=service_ids))
+        return set(response.removed_service_ids)
+
     async def spare(self, names: Collection[str] = (), images: Collection[str] = ()) -> list[str]:
         """Return what may be deleted to free space, in that order, or raise SwarmError."""
         request = ListRetainedRequest(names=names, images=images, list_spare=True)

@@ -36,6 +36,7 @@ from workers.agent.executors.docker.dns.task_dns import TaskDns
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import ConflictError, EngineLostError
 from workers.agent.executors.docker.files import TaskFiles
+from workers.agent.executors.docker.kept_volumes import KeptVolumes
 from workers.agent.executors.docker.local_builds import LocalBuilds
 from workers.agent.executors.docker.networks import BridgeNetworks
 from workers.agent.executors.docker.outages import Progress
@@ -76,6 +77,7 @@ class ControllerContext:
     processes: ContainerProcesses
     path_calls: PathCalls
     builds: LocalBuilds
+    volumes: KeptVolumes
     owner: str
     clock: Clock
     node: Callable[[], api.Node]
@@ -204,7 +206,7 @@ class DockerController:
         self._context.on_reset(self._task.id)
 
     async def remove(self) -> None:
-        """Remove the container, its anonymous volumes and its files."""
+        """Remove the container, its files and the anonymous volumes that are not kept."""
         await self._remove_container()
         await self._mark_exited()
         self._context.on_remove(self._task.id)
@@ -317,7 +319,8 @@ class DockerController:
             await self._prepare()
         current = await self._state()
         if current.is_created or await self._is_marked(RunMarker.DISCARDED, current):
-            await self._start()
+            async with self._context.volumes.lock(self._task, self._name):
+                await self._start()
             await self._follow_runs(lambda _: True)
         else:
             raise AlreadyStartedError(f"task {self._task.id} was already started")
@@ -428,7 +431,8 @@ class DockerController:
             await self._mark_exited()
             raise
 
-    async def _create_from(self, config: Mapping[str, Any]) -> None:
+    async def _create_from(self, config: dict[str, Any]) -> None:
+        await self._context.volumes.add_to(config, self._task)
         try:
             response = await self._call_mounting(
                 lambda client: client.create_container_from_config(config, self._name)  # type: ignore[no-untyped-call]

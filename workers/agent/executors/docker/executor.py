@@ -34,6 +34,7 @@ from workers.agent.executors.docker.description_cache import DescriptionCache
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import PARSE_ERRORS, describe_invalid_response
 from workers.agent.executors.docker.files import TaskFiles
+from workers.agent.executors.docker.kept_volumes import KeptVolumes
 from workers.agent.executors.docker.local_builds import LocalBuilds
 from workers.agent.executors.docker.networks import BridgeNetworks
 from workers.agent.executors.docker.processes import ContainerProcesses
@@ -89,6 +90,8 @@ class DockerExecutor:
         self.images = PulledImages(self._engine, state_dir, self.image_directories, clock)
         self.builds = LocalBuilds(self._engine, self.images, self._owner, clock)
         self._engine.on_connect(self.builds.wake)
+        self._volumes = KeptVolumes(self._engine, self._owner, clock)
+        self._engine.on_connect(self._volumes.wake)
         engine_api = find_engine_api(config) if config and self._is_local else None
         self._context = ControllerContext(
             engine=self._engine,
@@ -100,6 +103,7 @@ class DockerExecutor:
             processes=ContainerProcesses(state_dir, address),
             path_calls=PathCalls(clock),
             builds=self.builds,
+            volumes=self._volumes,
             owner=self._owner,
             clock=clock,
             node=lambda: self._node,
@@ -173,6 +177,7 @@ class DockerExecutor:
         async with asyncio.TaskGroup() as group:
             group.create_task(self.images.run(managers.unused_images, reclaimer))
             group.create_task(self.builds.run(managers.sort_builds))
+            group.create_task(self._volumes.run(managers.removed_services))
 
     async def free_images(self, managers: Managers, shortage: Shortage) -> None:
         await self.images.free(managers, shortage)
@@ -189,6 +194,7 @@ class DockerExecutor:
         self._known.discard(task_id)
         self.images.wake()
         self.builds.wake()
+        self._volumes.wake()
         self._on_reset(task_id)
 
     def _on_reset(self, task_id: str) -> None:

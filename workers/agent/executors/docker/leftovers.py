@@ -3,8 +3,8 @@
     python -m workers.agent.executors.docker.leftovers list|stop|remove STATE_DIR
 
 `list` prints the IDs of the running containers, and `stop` stops each gracefully. `remove` also
-deletes the containers, their files and the node's tags. This is a separate program because the CLI
-must not import the `workers` package.
+deletes the containers, their files and kept volumes, and the node's tags. This is a separate
+program because the CLI must not import the `workers` package.
 """
 
 import contextlib
@@ -87,6 +87,9 @@ def _stop_all(address: str, owner: str, tasks_dir: Path, *, remove: bool) -> Non
                 for user in client.containers(all=True, filters={"network": [network["Name"]]}):
                     client.disconnect_container_from_network(user["Id"], network["Name"])
                 networks.remove(client, network)
+            for volume in client.volumes(filters)["Volumes"] or ():
+                with contextlib.suppress(APIError):  # A standalone container may use it.
+                    client.remove_volume(volume["Name"])
             _release_builds(client, local_builds.repository(owner))
 
 

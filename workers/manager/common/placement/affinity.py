@@ -17,7 +17,7 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.api.jobs import runs
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.replicas import traits
-from swarmd.api.runtime import replica_data
+from swarmd.api.runtime import anonymous_volumes, replica_data
 from swarmd.api.scheduling import node_problems, pairs
 from swarmd.api.scheduling.engines import engine_of
 from swarmd.api.settings import options
@@ -256,6 +256,7 @@ def inherit(task: api.Task, previous: api.Task) -> None:
         TaskLabel.HOST.copy(previous, task)
     keeps_data = set(traits.local_data(task)).intersection(traits.local_data(previous))
     stays = keeps_data or tasks.was_skipped(previous) or tasks.exited_before_boot(previous)
+    stays = stays or anonymous_volumes.are_kept(task)
     if task.node_id or not (stays or tasks.is_host_process(task) or options.of_task(task).pin):
         return
     if node_id := last_node(previous):

@@ -40,6 +40,7 @@ class RetentionApi(ArtifactRetentionServicer):
         return ListRetainedResponse(
             recorded_builds=recorded,
             unused_builds=unused,
+            removed_service_ids=[key for key in request.service_ids if not tx.services.get(key)],
             names=[name for name in request.names if name in retained],
             obsolete_links=[  # Only agents up to 0.6.0 ask for these.
                 name for name, to in request.links.items() if _is_obsolete(tx, name, to)
