@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from supervisor.datatypes import RestartUnconditionally, RestartWhenExitUnexpected
 
-from swarmd.api import labels
+from swarmd.api import labels, supervisor_programs
 from swarmd.api.networking import sockets
 from swarmd.api.settings.options import OPTIONS
 from swarmd.ctl.compose import commands
@@ -96,6 +96,7 @@ def define(program: Program, config: Config, owner: Owner) -> dict[str, Any]:
     has_grace_period = program.section.peek("stopwaitsecs")
     autostart = program.take("autostart")
     replicas = program.count if autostart else 0
+    umask = _DEFAULT_UMASK if config.inherited("nodaemon") else config.inherited("umask")
     definition = {
         "command": _command(program),
         "working_dir": _directory(program, config),
@@ -105,7 +106,7 @@ def define(program: Program, config: Config, owner: Owner) -> dict[str, Any]:
         "stdin_open": None if program.process.socket else True,
         "labels": {
             labels.STOP_AS_GROUP: "true" if program.take("stopasgroup") else None,
-            labels.UMASK: _umask(program, config),
+            labels.UMASK: _umask(program, umask),
             labels.EXIT_CODES: _exit_codes(program),
         },
         "stop_signal": None if stop_signal == signal.SIGTERM else signal.Signals(stop_signal).name,
@@ -122,6 +123,7 @@ def define(program: Program, config: Config, owner: Owner) -> dict[str, Any]:
             "replicas": None if replicas == 1 else replicas,
             "labels": {
                 "supervisor.group": None if program.group == program.name else program.group,
+                supervisor_programs.LOG_UMASK: f"{umask:03o}" if umask & 0o644 else None,
                 labels.STOPPED: None if autostart else f"replicas={program.count}",
             },
             "restart_policy": {"condition": _restart_condition(program)},
@@ -229,8 +231,7 @@ def _environment(program: Program, config: Config) -> dict[str, str]:
     return {name: render_templates(value) for name, value in environment.items()}
 
 
-def _umask(program: Program, config: Config) -> str | None:
-    inherited = _DEFAULT_UMASK if config.inherited("nodaemon") else config.inherited("umask")
+def _umask(program: Program, inherited: int) -> str | None:
     own = program.take("umask")
     mask = inherited if own is None else own
     return None if mask == _DEFAULT_UMASK else f"{mask & 0o777:03o}"

@@ -29,7 +29,6 @@ from swarmd.ctl.supervisord import log_files, unit_settings
 from swarmd.ctl.supervisord.predecessor import Predecessor
 from swarmd.ctl.supervisord.settings import SERVICE, EndpointSettings, find_user
 from swarmd.state.stack_units import StackUnit
-from swarmd.system.files import log_paths
 from swarmd.system.files.flushing import flush_user_files
 
 _DAEMON_OPTIONS: Final = (
@@ -155,8 +154,6 @@ class Source:
             **definition["environment"],
         }
         definition["x-swarmd"]["breaker"] = "off"  # each process has its own `startretries`
-        if self.umask & log_paths.FILE_MODE:
-            definition["deploy"]["labels"][supervisor_programs.LOG_UMASK] = f"{self.umask:03o}"
         unit_settings.apply(definition, settings, self._record)
         definition["deploy"]["labels"][supervisor_programs.LABEL] = supervisor_programs.Identity(
             program.group,

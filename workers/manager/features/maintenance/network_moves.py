@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 from swarmd import api
 from swarmd.api import networks, nodes, tasks
+from swarmd.api.networking import listening
 from swarmd.api.scheduling import pairs
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, WriteTx, by
@@ -39,7 +40,13 @@ def move(tx: WriteTx, network_ids: Sequence[str], driver: str) -> list[str]:
     risks = list(_standalone_containers(tx, moving.values(), driver))
     if any(networks.has_ingress_port(service.spec) for service in affected):
         risks += _closed_hosts(tx, driver)
-    return risks
+    return risks + [
+        f"Docker Engine nodes would open port {port} of {service.spec.annotations.name} on all"
+        f" addresses instead of {address}: remove that port first"
+        for service in affected
+        for port, address in listening.restricted(service.spec.annotations).items()
+        if driver == networks.OVERLAY
+    ]
 
 
 def _get_overlay(tx: ReadTx, network_id: str) -> api.Network:

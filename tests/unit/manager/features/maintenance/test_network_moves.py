@@ -248,3 +248,14 @@ async def test_port_with_an_address_stays_off_the_engines(swarm, mode):
     service.spec.annotations.labels["swarmd.listen"] = "80/tcp=127.0.0.1"
     await swarm.settle()
     assert swarm.serving(await swarm.deploy(service)) == ["c-swarmd"]
+
+
+async def test_port_with_an_address_blocks_the_move_to_the_engines(swarm):
+    await swarm.pair("a", "b")
+    await swarm.transfer("front")
+    service = container("web", "front", port=80)
+    service.spec.annotations.labels["swarmd.listen"] = "80/tcp=127.0.0.1"
+    await swarm.deploy(service)
+    (risk,) = (await swarm.transfer("front", to_engines=True)).risks
+    assert "would open port 80/tcp of web on all addresses" in risk
+    assert networks.driver(swarm.network("front")) == networks.NODES
