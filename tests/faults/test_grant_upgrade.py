@@ -1,5 +1,8 @@
 """Grants of 0.4.0 keep working, and that release never gives a newer grant more than it allows."""
 
+import json
+import sys
+
 import pytest
 
 from swarmd.api import labels
@@ -7,6 +10,7 @@ from tests.support.nodes.sandbox import ctl
 from tests.support.nodes.unix_users import User, open_to_users
 from tests.support.paths import ROOT
 from tests.support.versions.releases import (
+    RELEASES,
     UpgradableNode,
     check_out,
     install_release,
@@ -53,3 +57,26 @@ def test_upgrade_and_rollback() -> None:
 
         switch_release(node, new)
         assert "at most 1" in limited.ctl("service", "scale", "mail_web=2").stderr
+
+
+def test_new_defaults_do_not_stop_a_deployer_with_an_older_manager() -> None:
+    with UpgradableNode("--engine-addr=supervisor://") as node:
+        open_to_users(node)
+        source = check_out(RELEASES["0.8.0"], node.root / "source")
+        node.use(install_release(source, node.root / "old"))
+        node.start()
+        flags = ("--stack=games", "--run-as=www-data", "--run-as=1000")
+        user = User(node, "games").grant("deployer", *flags)
+        (app := node.root / "app").mkdir()
+        (app / "token").write_text("1")
+        web = {"image": "host", "user": "www-data", "command": "sleep 1000"}
+        web["x-swarmd"] = {"artifact": ".", "sandbox": True}
+        cache = {"image": "127.0.0.1:1/cache", "user": "1000", "deploy": {"replicas": 0}}
+        stack = {"services": {"web": web, "cache": cache}, "secrets": {"a": {"file": "token"}}}
+        (app / "compose.yml").write_text(json.dumps(stack))
+        result = user.run(
+            sys.executable, "-m", "swarmd", "deploy", "--name=games", str(app / "compose.yml")
+        )
+        assert 0 == result.returncode, result.stderr
+        assert "games keeps the defaults of that version" in result.stderr
+        assert 1 == len(node.settled())

@@ -81,7 +81,7 @@ SINCE: Final[dict[str, str]] = {
     "stack.gate": "0.7.0",
     "proxy.headers": "0.7.0",
     "task.build": "0.8.0",
-    "service.artifact-read-only": "0.9.0",
+    "service.default-labels": "0.9.0",
 }
 """The first release that can read each kind of object, by the kind's name in the store."""
 

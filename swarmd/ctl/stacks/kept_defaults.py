@@ -13,6 +13,7 @@ from swarmd.api.runtime import replica_data
 from swarmd.api.settings import options, spec_defaults
 from swarmd.api.settings.spec_defaults import TIME_ZONE, USER, Kept, Source
 from swarmd.ctl.client.connection import Control
+from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.stacks import limited
 from swarmd.rpc.lists import if_supported
@@ -20,12 +21,15 @@ from swarmd.rpc.local_socket import invoking_user
 from swarmd.rpc.sockets import user_name
 
 
-async def choose(control: Control, stack: str, source: Source, *, is_cluster: bool) -> Kept:
-    """Return the defaults of a new stack."""
+async def choose(control: Control, stack: str, source: Source, *, is_cluster: bool) -> Kept | None:
+    """Return the defaults of a new stack, or None if it cannot keep any."""
     request = control.programs.GetTargets(GetTargetsRequest())
     server = await if_supported(request) or GetTargetsResponse()
     values = {TIME_ZONE.name: server.time_zone} if server.time_zone else {}
     if (held := await limited.find_grants(control, stack)) is not None:
+        if await limited.refuses_defaults(control):
+            warn(f"a manager is older than 0.9.0, so {stack} keeps the defaults of that version")
+            return None
         users = {name for grant in held for name in grant.run_as}
     elif server.user != "root":
         users = {""}  # such a node runs everything as its own user

@@ -7,15 +7,16 @@ from typing import Any
 from grpc import StatusCode, aio
 
 from swarmd import api
-from swarmd.api import grants
+from swarmd.api import grants, nodes
 from swarmd.api.lifecycle import manual_changes
 from swarmd.api.protos.access_pb2 import GetIdentityRequest, Grant
 from swarmd.api.protos.deployments_pb2 import GetDeploymentCheckRequest
 from swarmd.api.releases import artifacts
 from swarmd.api.releases.equivalence import keep_stored_form
-from swarmd.api.settings import option_support, options
+from swarmd.api.settings import kinds, option_support, options
+from swarmd.api.settings.spec_defaults import KEEP_VOLUMES
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.resolve import list_stack_objects
+from swarmd.ctl.client.resolve import list_all, list_stack_objects
 from swarmd.ctl.compose.objects import LOCAL_NETWORKS
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.stacks import deploy
@@ -35,6 +36,15 @@ async def find_grants(control: Control, stack: str) -> list[Grant] | None:
     return grants.select(identity.grants, Grant.DEPLOYER, stack)
 
 
+async def refuses_defaults(control: Control) -> bool:
+    """Return whether a manager before 0.9.0 may refuse a deployer the labels of the defaults."""
+    managers = (
+        node for node in await list_all(control, "node") if node.role == api.NodeRole.MANAGER
+    )
+    described = filter(nodes.is_described, managers)
+    return not all(kinds.reads(node, "service.default-labels") for node in described)
+
+
 async def check(
     control: Control, stack: Stack, settings: deploy.DeploySettings
 ) -> deploy.DeploySettings:
@@ -47,6 +57,7 @@ async def check(
         return settings
     request, problems = GetDeploymentCheckRequest(name=stack.name, prune=settings.prune), []
     if held:
+        await _omit_refused_default(control, stack)
         await _describe(control, stack, settings, request)
     try:
         await control.deployments.GetDeploymentCheck(request)
@@ -63,6 +74,12 @@ async def check(
     if problems:
         raise PermissionDeniedError("\n".join(problems))
     return settings._replace(grants=held)
+
+
+async def _omit_refused_default(control: Control, stack: Stack) -> None:
+    names = [name for name, settings in stack.defaulted.items() if KEEP_VOLUMES in settings]
+    for name in names if names and await refuses_defaults(control) else ():
+        KEEP_VOLUMES.write(stack.services[name], "")
 
 
 async def _check_domains(control: Control, stack: Stack) -> None:
