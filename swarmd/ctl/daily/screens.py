@@ -136,6 +136,8 @@ def _headline(program: Program) -> str:
 def _facts(program: Program) -> Iterator[tuple[str, str]]:
     """Yield the title and text of each line. A line without text is left out."""
     state, details = program.state, program.details
+    if state.state == "starting" and not state.has_problem and state.reason != state.state:
+        yield "Progress", words.brief_error(state.reason)
     yield "Image", details.image
     yield "Command", shlex.join(details.command).replace(words.LITERAL_BRACES, "{{")
     places = (("as", details.user), ("in", details.directory), ("on", words.listed(details.hosts)))

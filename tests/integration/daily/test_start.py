@@ -11,6 +11,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from tests.support.apps import picky_server
 from tests.support.faults.shifted_clock import ShiftedClock, skip_reason
 from tests.support.manual.advice import follow
 from tests.support.nodes.cluster import RealNode, wait
@@ -214,6 +215,13 @@ def test_job_runs_as_the_user_whose_data_it_follows(node, shell):
     output = shell.run("start copy --workdir / --schedule @daily --data-from app -- true")
     assert "as nobody" in output
     shell.run("rm copy")
+
+
+def test_status_400_names_health_host_while_the_program_starts(shell):
+    shutil.copy(picky_server.__file__, shell.directory / "server.py")
+    line = f"start app --auto-port --health-http / --timeout 5s -- {sys.executable} server.py"
+    shell.run(line, 1)
+    wait(lambda: "set health_host" in " ".join(shell.run("status app").split()), "the advice")
 
 
 def test_env_file_has_the_dotenv_syntax_and_stays_hidden(node, shell, tmp_path):

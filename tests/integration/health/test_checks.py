@@ -9,6 +9,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import conditions
+from tests.support.apps import picky_server
 from tests.support.host.ports import free_port
 from tests.support.servers.docker_engine import network
 from tests.support.servers.host_engine import eventually
@@ -16,12 +17,6 @@ from tests.support.servers.host_engine import eventually
 pytestmark = pytest.mark.timeout(240)
 State = api.TaskState
 SERVER = "touch up; exec busybox httpd -f -p 127.0.0.1:${PORT:-80}"
-PICKY_SERVER = """import os, wsgiref.simple_server as wsgi
-def app(request, respond):
-    is_known = request["HTTP_HOST"] == "shop.example" or os.path.exists("any-host")
-    respond("200 OK" if is_known else "400 Bad Request", [])
-    return []
-wsgi.make_server("127.0.0.1", int(os.environ["PORT"]), app).serve_forever()"""
 
 
 def needs(program):
@@ -72,7 +67,7 @@ async def test_other_program_on_the_port_does_not_pass(agent, own_network):
 
 @pytest.mark.parametrize("daemon", ["host"], indirect=True)
 async def test_status_400_names_health_host_before_and_after_the_verdict(agent):
-    server = f"exec {sys.executable} -c '{PICKY_SERVER}'"
+    server = f"exec {sys.executable} {picky_server.__file__}"
     starting, failing, named = (
         agent.task(server, port="auto", health_http="/", **options)
         for options in ({}, {}, {"health_host": "shop.example"})
