@@ -118,15 +118,17 @@ def test_status_names_the_data_directory(node, shell):
 
 @pytest.mark.parametrize("node", ["personal"], indirect=True)
 def test_declared_files_are_omitted_and_others_need_a_decision(node, shell):
-    for name in (".env", "token", "web.env", ".env.local"):
+    for name in (".env", "token", "web.env", "values", ".env.local"):
         (shell.directory / name).write_text("A=1\n")
     (shell.directory / ".gitignore").write_text(".env*\n.venv\n")
     subprocess.run(
         [sys.executable, "-m", "venv", "--without-pip", shell.directory / ".venv"], check=True
     )
     write_stack(shell, {"secrets": {"app": {"file": ".env"}, "token": {"file": "token"}}})
-    (shell.directory / "more.yml").write_text("services: {web: {env_file: web.env}}")
-    deploy = "deploy compose.yml more.yml"
+    tool = {"image": "host", "command": "true", "profiles": ["tools"], "secrets": ["token"]}
+    more = {"services": {"web": {"env_file": "web.env"}, "tool": tool}}
+    (shell.directory / "more.yml").write_text(json.dumps(more))
+    deploy = "deploy --env-file values compose.yml more.yml"
     assert "may contain secrets: .env.local. " in " ".join(shell.run(deploy, 1).split())
     assert not node.tasks()
     (shell.directory / ".swarmdignore").write_text("!.env.local")

@@ -245,6 +245,8 @@ def _read_stack(
     project = load_documents(sources.documents(), context)
     project.require_variables(context)
     desired = build_stack(name, project, context)
+    private_files = (*desired.private_files, *map(Path, sources.env_paths))
+    desired = replace(desired, private_files=private_files)
     readings.check_operators(desired, project, current)
     check_host_services(desired, project, context)
     if (declared := project.value.get("name", name)) != name:
