@@ -17,7 +17,7 @@ from tests.sequences.server import Server, ViolationError
 from tests.sequences.steps import Call, Step, predict
 
 _READY: Final = "node is ready"
-_NO_TARGET: Final = re.compile("has no (earlier|previous)")
+_NO_TARGET: Final = re.compile("has no (earlier|previous)|only replaced a secret")
 
 
 class Player:
