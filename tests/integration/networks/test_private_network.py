@@ -347,7 +347,8 @@ def test_deployment_fails_if_another_program_has_its_port(cluster, tmp_path):
     def deploy(name, port, **fields):
         command = [PYTHON, "-Sc", f"import time; time.sleep(1){SERVER}", port]
         placement = {"placement": {"constraints": [f"node.id=={node.id}"]}}
-        service = {"image": "host", "command": command, "deploy": placement, **fields}
+        service = {"image": "host", "user": "root", "command": command, "deploy": placement}
+        service |= fields
         file.write_text(json.dumps({"services": {"web": service}}))
         return node.ctl("stack", "deploy", "-c", str(file), name)
 
