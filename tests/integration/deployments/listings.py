@@ -12,7 +12,7 @@ def services(node, prefix):
 
 def versions(node, service_id):
     return sorted(
-        task.spec.container.env[0]
+        task.spec.container.env[-1]
         for task in node.tasks(service_id)
         if task.id in node.running(service_id)
     )

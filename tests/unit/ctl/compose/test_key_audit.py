@@ -110,11 +110,14 @@ def build(document: dict[str, Any]) -> Stack:
     return build_stack("st", load([("f.yml", json.dumps(document).encode())], cluster), cluster)
 
 
+RESOLVED_KEYS = {"version", "x-swarmd", "x-swarmd-defaults", "extends", "include"}
+
+
 def keys(validator: validators.Validator, prefix: KeyPath = ()) -> Iterator[KeyPath]:
     """Yield the path of each supported key, with "*" for names and list positions."""
     match validator:
         case validators.Fields():
-            for key in sorted(validator.known.keys() - {"version", "x-swarmd"}):
+            for key in sorted(validator.known.keys() - RESOLVED_KEYS):
                 yield (*prefix, key)
                 yield from keys(validator.known[key], (*prefix, key))
         case validators.ListOf() | validators.MapOf():
