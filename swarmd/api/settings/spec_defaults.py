@@ -260,7 +260,7 @@ def kept_by(stack: Iterable[Spec]) -> Kept | None:
     return None
 
 
-def keep_volumes(spec: Spec, stored: Spec) -> None:
+def carry_over(spec: Spec, stored: Spec) -> None:
     """Keep a client that lacks a default from deleting volumes, or replacing tasks for it."""
     if KEEP_VOLUMES.read(stored) == "true" and not KEEP_VOLUMES.read(spec):
         KEEP_VOLUMES.write(spec, "true")

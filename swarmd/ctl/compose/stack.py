@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.api import labels
 from swarmd.api.lifecycle import dependencies
 from swarmd.api.networking import routing_mesh
-from swarmd.api.runtime import images, replica_data, secret_env
+from swarmd.api.runtime import replica_data, secret_env
 from swarmd.api.scheduling.placement_keys import find_mistakes
 from swarmd.api.settings import options, service_warnings
 from swarmd.api.settings.spec_defaults import USER, Setting
@@ -125,7 +125,6 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
             *project.notices,
             *graph.notices,
             *_network_warnings(name, project, context),
-            *_default_network_hint(name, project, services),
             *_service_warnings(name, project, services, context),
             *(
                 str(project.locate(warning))
@@ -205,24 +204,3 @@ def _network_warnings(stack: str, project: Project, context: LoadContext) -> Ite
     networks = [name for name in networks if name not in PREDEFINED]
     if networks and not context.has_overlay:
         yield routing_mesh.no_driver_warning(networks)
-
-
-def _default_network_hint(
-    stack: str, project: Project, specs: dict[str, api.ServiceSpec]
-) -> Iterator[str]:
-    """Explain how to leave the default network, if nothing in the stack suggests a need for it."""
-    services = project.section("services")
-    if project.section("networks") or any(
-        service.get("ports") or service.get("networks") or not images.is_host(service["image"])
-        for service in services.values()
-    ):
-        return
-    is_needed = any(
-        values.private_network or values.domains
-        for values in map(options.of_service, specs.values())
-    )
-    if any(spec.task.networks for spec in specs.values()) and not is_needed:
-        yield (
-            f"host processes join the overlay network {stack}_default. If they do not use service"
-            " names, set `network_mode: host` on each; to keep it, set `networks: [default]`"
-        )

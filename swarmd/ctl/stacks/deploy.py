@@ -395,7 +395,7 @@ def desired_spec(
     replica_data.mark(desired)
     if current is not None:
         secret_env.keep_formats(desired, current.spec)
-        spec_defaults.keep_volumes(desired, current.spec)
+        spec_defaults.carry_over(desired, current.spec)
         desired.task.force_update = current.spec.task.force_update
         has_same_image = spec.task.container.image == current.spec.annotations.labels.get(
             STACK_IMAGE

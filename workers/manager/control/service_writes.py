@@ -91,7 +91,7 @@ def restore_defaults(tx: ReadTx, *specs: api.ServiceSpec) -> None:
     for spec in filter(stack_history.stack_of, specs):
         stored = [item.spec for item in tx.services.find(by.name(spec.annotations.name))]
         for old in stored:
-            spec_defaults.keep_volumes(spec, old)
+            spec_defaults.carry_over(spec, old)
         kept = spec_defaults.kept_by(stored) if stored else of_stack(stack_history.stack_of(spec))
         spec_defaults.apply_kept(spec, kept)
 

@@ -17,15 +17,14 @@ def build(settings, **deployed):
 def test_deployed_host_process_can_leave_the_default_network():
     old = build("image: host")
     assert [network.target for network in old.services["st_web"].task.networks] == ["st_default"]
-    assert "set `network_mode: host`" in old.notices[0]
+    assert old.notices == ()
 
     new = build("image: host, network_mode: host", web=old.services["st_web"])
     assert (list(new.services["st_web"].task.networks), new.networks, new.notices) == ([], {}, ())
 
 
-def test_explicit_default_network_is_kept_without_a_hint():
-    stack = build("image: host, networks: [default]")
-    assert (stack.services, stack.notices) == (build("image: host").services, ())
+def test_explicit_default_network_changes_nothing():
+    assert build("image: host, networks: [default]").services == build("image: host").services
 
 
 @pytest.mark.parametrize(
