@@ -39,6 +39,20 @@ def check_operators(stack: Stack, project: Project, current: Services) -> None:
             raise project.locate(ComposeError(reason, ("services", name, key)))
 
 
+def check_inherited(stack: Stack, project: Project, current: Services) -> None:
+    """Raise ComposeError if a name without a value would lose the value that its service has."""
+    for name, service in project.section("services").items():
+        stored = current.get(f"{stack.name}_{name}", api.Service()).spec
+        values = dict(entry.partition("=")[::2] for entry in stored.task.container.env)
+        for key, text in service.get("environment", {}).items():
+            if text is None and values.get(key):
+                reason = (
+                    f"{key} is not set, but {stored.annotations.name} has a value for it: set it,"
+                    " or delete this entry to remove the variable"
+                )
+                raise project.locate(ComposeError(reason, ("services", name, "environment")))
+
+
 async def check_unchanged(
     control: Control, stack: Stack, sources: Sources, context: LoadContext, current: Services
 ) -> None:

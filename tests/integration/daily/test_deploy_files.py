@@ -86,6 +86,12 @@ def test_unset_variable_is_refused(node, shell):
     assert variable(node, "KEY") == "hunter22"
 
 
+def test_inherited_variable_keeps_its_value(node, shell):
+    ask(shell, "deploy", BARE="hunter22")
+    assert "BARE is not set, but shop_web has a value for it" in shell.run("deploy", 1)
+    assert variable(node, "BARE") == "hunter22"
+
+
 @pytest.mark.parametrize("flags", ["", "--env-file .env"])
 def test_secret_with_a_dollar_sign_reaches_the_program(node, shell, flags):
     key = "django-insecure-a$b1#c$$(d)$2b$10$x="
@@ -161,6 +167,7 @@ def test_missing_remembered_file_changes_nothing(node, shell):
         (shell.directory / name).unlink()
         assert f"deployed with {name}, which does not exist" in shell.run("deploy", 1)
     assert node.settled() == before
+    (shell.directory / "compose.yml").write_text(COMPOSE.replace(", BARE: ", ""))
     ask(shell, "deploy --env-file /dev/null compose.yml")
     assert "Nothing changed" in shell.run("deploy")
     assert variable(node, "KEY") == "changeme"

@@ -248,6 +248,8 @@ def _read_stack(
     private_files = (*desired.private_files, *map(Path, sources.env_paths))
     desired = replace(desired, private_files=private_files)
     readings.check_operators(desired, project, current)
+    if context.as_compose:
+        readings.check_inherited(desired, project, current)
     check_host_services(desired, project, context)
     if (declared := project.value.get("name", name)) != name:
         notice = f"ignoring the name {declared} in the file, because the command names the stack"
