@@ -32,7 +32,7 @@ def installed(cloud, tmp_path_factory):
     [
         ("one-server", ["Start the shop"], f"{SITE}/orders -X POST"),
         ("web-app", ["Prepare the server", "Deploy\n"], f"{HTTPS}/orders -d item=pen"),
-        ("php-site", ["Prepare the server", "Deploy\n"], f"{HTTPS} -F file=@/etc/hosts"),
+        ("php-site", ["Prepare the server", "Deploy\n"], f"{HTTPS} -F file=@/etc/passwd"),
         ("containers", ["Start the stack"], SITE),
     ],
 )
