@@ -23,6 +23,8 @@ from swarmd.common.environment import UNBUFFERED
 Spec = api.ServiceSpec
 Kept = Mapping[str, str]
 """A stack's values, by the name of their setting."""
+FIRST_NODE: Final = "node"
+"""Among a stack's values: the ID of the single server on which it was created."""
 _CONTAINERS: Final = "containers"
 _START_FIRST: Final = "start-first"
 
@@ -254,10 +256,11 @@ def new_kept(source: Source, server: Mapping[str, str]) -> Kept:
 
 def kept_by(stack: Iterable[Spec]) -> Kept | None:
     """Return what the services of a stack remember, or None if they have no kept defaults."""
-    for spec in stack:
-        if text := spec.annotations.labels.get(labels.KEPT_DEFAULTS):
-            return dict(parse_qsl(text, keep_blank_values=True))
-    return None
+    return next(filter(None, (read_kept(spec.annotations) for spec in stack)), None)
+
+
+def read_kept(service: api.Annotations) -> Kept:
+    return dict(parse_qsl(service.labels.get(labels.KEPT_DEFAULTS, ""), keep_blank_values=True))
 
 
 def carry_over(spec: Spec, stored: Spec) -> None:

@@ -11,7 +11,7 @@ from swarmd.api.protos.data_pb2 import ListDataRequest
 from swarmd.api.protos.programs_pb2 import GetTargetsRequest, GetTargetsResponse
 from swarmd.api.runtime import replica_data
 from swarmd.api.settings import options, spec_defaults
-from swarmd.api.settings.spec_defaults import TIME_ZONE, USER, Kept, Source
+from swarmd.api.settings.spec_defaults import FIRST_NODE, TIME_ZONE, USER, Kept, Source
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.stack import Stack
@@ -26,6 +26,8 @@ async def choose(control: Control, stack: str, source: Source, *, is_cluster: bo
     request = control.programs.GetTargets(GetTargetsRequest())
     server = await if_supported(request) or GetTargetsResponse()
     values = {TIME_ZONE.name: server.time_zone} if server.time_zone else {}
+    if not is_cluster:
+        values[FIRST_NODE] = server.node_id
     if (held := await limited.find_grants(control, stack)) is not None:
         if await limited.refuses_defaults(control):
             warn(f"a manager is older than 0.9.0, so {stack} keeps the defaults of that version")

@@ -121,3 +121,25 @@ def test_failed_run_names_the_missing_directory_in_full(manager, tmp_path):
     result = manager.ctl("service", "run", "dump")
     assert result.returncode == 1
     assert f"{tmp_path}/r3 is not a directory" in result.stderr
+
+
+def test_stack_of_one_server_stays_there_when_another_joins(tmp_path):
+    service = "{image: host, command: sleep 1d, deploy: {update_config: {monitor: 100ms}}}"
+    (file := tmp_path / "compose.yml").write_text(f"services:\n  web: {service}\n")
+    with RealNode("--hostname=first") as first, RealNode("--hostname=second") as second:
+        first.run()
+        ctl(first, "stack", "deploy", "-c", str(file), "shop")
+        token = ctl(first, "cluster", "join-token", "-q", "worker").strip()
+        second.environment |= {"SWARMD_JOIN_ADDR": first.remote, "SWARMD_JOIN_TOKEN": token}
+        second.start()
+
+        file.write_text(f"{file.read_text()}  mailer: {service}\n")
+        ctl(first, "stack", "deploy", "-c", str(file), "shop")
+        ctl(first, "service", "scale", "shop_web=4")
+        assert (len(first.task_processes()), len(second.task_processes())) == (5, 0)
+
+        ctl(first, "service", "rebalance", "shop_web")
+        assert second.task_processes()
+        ctl(first, "node", "drain", "first")
+        ctl(first, "service", "scale", "shop_web=5")
+        assert (len(first.task_processes()), len(second.task_processes())) == (0, 6)

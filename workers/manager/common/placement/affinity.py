@@ -15,12 +15,13 @@ from swarmd import api
 from swarmd.api import labels, nodes, services, tasks, volumes
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.jobs import runs
+from swarmd.api.networking.private_networks import shares_host_network
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.replicas import traits
 from swarmd.api.runtime import anonymous_volumes, replica_data
 from swarmd.api.scheduling import node_problems, pairs
 from swarmd.api.scheduling.engines import engine_of
-from swarmd.api.settings import options
+from swarmd.api.settings import options, spec_defaults
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, by
 from workers.manager.common.placement import (
@@ -169,8 +170,18 @@ def resolve(tx: ReadTx, task: api.Task) -> Affinity:
         return Affinity(previous, pinned=True, cause=cause.removesuffix(": "))
     if previous and traits.local_data(task):  # even if the node is degraded
         return Affinity(hosts.node_for(tx, previous, task), skipped=skipped)
-    leaves = previous in skipped or _has_healthier_node(tx, task, previous, skipped)
-    return Affinity("" if leaves else previous, skipped=skipped)
+    preferred = previous or first_node(tx, task)
+    leaves = preferred in skipped or _has_healthier_node(tx, task, preferred, skipped)
+    return Affinity("" if leaves else preferred, skipped=skipped)
+
+
+def first_node(tx: ReadTx, task: api.Task) -> str:
+    """Return the single server for which a process was set up, and whose localhost it may use."""
+    node_id = spec_defaults.read_kept(task.service_annotations).get(spec_defaults.FIRST_NODE, "")
+    node, placement = tx.nodes.get(node_id), task.spec.placement
+    if node is None or placement.preferences or placement.max_replicas:
+        return ""
+    return node_id if nodes.can_take_tasks(node) and shares_host_network(task) else ""
 
 
 def _absent_node(tx: ReadTx, task: api.Task) -> api.Node | None:
