@@ -141,20 +141,16 @@ def test_old_endpoint_works_until_the_restart():
 
 
 @pytest.mark.parametrize(
-    ("module", "unused"),
+    "module",
     [
-        ("workers.agent.executors.supervisor.plugin.interface", []),
-        ("workers.agent.spawn.zygote", []),
-        ("workers.agent.leases.guard", []),
-        ("swarmd.supervisor_unit", []),
-        # The endpoint uploads no artifact and prints no objects.
-        (
-            "swarmd.supervisor_endpoint.main",
-            ["swarmd.artifacts.pack", "swarmd.docker_json.objects"],
-        ),
+        "workers.agent.executors.supervisor.plugin.interface",
+        "workers.agent.spawn.zygote",
+        "workers.agent.leases.guard",
+        "swarmd.supervisor_unit",
+        "swarmd.supervisor_endpoint.main",
     ],
 )
-def test_deferred_imports_still_load(module, unused, tmp_path):
+def test_deferred_imports_still_load(module, tmp_path):
     installed = check_out(LAST_RELEASE, tmp_path / "installed")
     python = install_release(installed, tmp_path / "venv") / "bin/python"
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
@@ -162,4 +158,4 @@ def test_deferred_imports_still_load(module, unused, tmp_path):
         assert "loaded\n" == process.stdout.readline()
         replace_files(installed)
         failures = process.communicate()[0].splitlines()
-    assert (0, unused) == (process.returncode, [line.split()[1] for line in failures]), failures
+    assert (0, []) == (process.returncode, failures)

@@ -137,6 +137,9 @@ def test_stack_of_one_server_stays_there_when_another_joins(tmp_path):
         ctl(first, "stack", "deploy", "-c", str(file), "shop")
         ctl(first, "service", "scale", "shop_web=4")
         assert (len(first.task_processes()), len(second.task_processes())) == (5, 0)
+        ctl(first, "stop", "shop")
+        ctl(first, "start", "shop")
+        assert (len(first.task_processes()), len(second.task_processes())) == (5, 0)
 
         ctl(first, "service", "rebalance", "shop_web")
         assert second.task_processes()
