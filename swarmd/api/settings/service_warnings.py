@@ -39,10 +39,11 @@ _OWN_LABELS: Final = frozenset(
 )
 
 
-def of_spec(spec: api.ServiceSpec) -> list[str]:
+def of_spec(spec: api.ServiceSpec, *, has_default_zone: bool = False) -> list[str]:
     """Return one message for each setting that is ignored or unsafe."""
     checks = [_labels, _options, _bind_addresses, _placement, _restart, _rollback, _container]
-    checks.append(_schedule)
+    if has_default_zone or not spec_defaults.TIME_ZONE.read(spec):
+        checks.append(_schedule)
     if images.is_host(spec.task.container.image):
         checks += [_host_process, _sandbox, _setup_variables]
     return [warning for check in checks for warning in check(spec)]
@@ -145,10 +146,11 @@ def _restart(spec: api.ServiceSpec) -> Iterator[str]:
 
 
 def _schedule(spec: api.ServiceSpec) -> Iterator[str]:
-    has_zone = any(item.startswith("TZ=") and "UTC" not in item for item in spec.task.container.env)
-    if has_zone and spec_defaults.has_calendar(spec) and not spec_defaults.TIME_ZONE.read(spec):
+    zone = spec_defaults.TIME_ZONE.read(spec) or "UTC"
+    differs = any(item.startswith("TZ=") and zone not in item for item in spec.task.container.env)
+    if differs and spec_defaults.has_calendar(spec):
         yield (
-            "TZ does not apply to the schedule, which is in UTC: set --schedule-timezone, or"
+            f"TZ does not apply to the schedule, which is in {zone}: set --schedule-timezone, or"
             " schedule_timezone in a Compose file"
         )
 

@@ -12,7 +12,7 @@ from swarmd.api.networking import routing_mesh
 from swarmd.api.runtime import replica_data, secret_env
 from swarmd.api.scheduling.placement_keys import find_mistakes
 from swarmd.api.settings import options, service_warnings
-from swarmd.api.settings.spec_defaults import USER, Setting
+from swarmd.api.settings.spec_defaults import TIME_ZONE, USER, Setting
 from swarmd.common.text import NAME, NAME_RULE
 from swarmd.ctl.compose import ignored
 from swarmd.ctl.compose.dependencies import resolve_dependencies
@@ -85,8 +85,10 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
             options.set_option(spec, options.OPTIONS["data_name"], f"{name}_{data_name}")
         defaulted[spec.annotations.name] = apply_defaults(spec, service, context, ("services", key))
         warnings += (ComposeError(text, ("services", key, "ports")) for text in port_warnings)
+        has_default_zone = TIME_ZONE in defaulted[spec.annotations.name]
         warnings += (
-            ComposeError(text, ("services", key)) for text in service_warnings.of_spec(spec)
+            ComposeError(text, ("services", key))
+            for text in service_warnings.of_spec(spec, has_default_zone=has_default_zone)
         )
     if not services:
         raise ComposeError("no services are defined")

@@ -127,7 +127,8 @@ class StartFlags:
             raise click.UsageError("This server's time zone has no name: add --schedule-timezone.")
         with reporting_call_errors():
             asyncio.run(_resolve(settings, spec, None if is_new else base, flags, self._env_files))
-        for warning in service_warnings.of_spec(spec):
+        has_default_zone = is_new_calendar and "schedule_timezone" not in flags
+        for warning in service_warnings.of_spec(spec, has_default_zone=has_default_zone):
             warn_wrapped(warning)
         return cast("Spec", json_format.MessageToDict(spec, preserving_proto_field_name=True))
 

@@ -155,3 +155,16 @@ def test_doctor_prints_lines_that_fix_an_older_stack():
     ]
     assert fixes("user: alice, " + JOB % ", isolate: true, schedule_timezone: Asia/Tokyo") == []
     assert fixes(JOB % "", SERVER) == []
+
+
+@pytest.mark.parametrize(
+    ("variable", "keys", "warns"),
+    [
+        ("Europe/Paris", "", True),
+        ("Asia/Tokyo", "", False),
+        ("Europe/Paris", ", schedule_timezone: Asia/Tokyo", False),
+    ],
+)
+def test_tz_that_differs_from_the_default_zone(variable, keys, warns):
+    notices = build(f"{HOST}, environment: {{TZ: {variable}}}, {JOB % keys}").notices
+    assert any("schedule, which is in Asia/Tokyo" in text for text in notices) == warns
