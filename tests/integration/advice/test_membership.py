@@ -95,7 +95,7 @@ def test_pinned_replica_on_a_drained_node(node, other):
     listing = wait_output(
         node, "service ps --no-trunc --format {{.Error}} pinned", "without its files"
     )
-    follow(node, listing, "swarmctl service update --label-rm")
+    follow(node, listing, "swarmctl service update --no-pin")
     wait_replicas(node, "pinned", "1/1")
 
 

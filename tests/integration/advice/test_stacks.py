@@ -42,7 +42,7 @@ def test_failed_migration(node, tmp_path):
     deploy = write_release(tmp_path, 2, migration="test -e fixed")
     error = refusal(node, f"{deploy} shop")
     follow(node, error, "swarmctl stack rollback")
-    assert variables(node, "shop_web") == '["V=1"]'
+    assert variables(node, "shop_web") == '["PYTHONUNBUFFERED=1","V=1"]'
     (tmp_path / "fixed").touch()
     follow(node, error, "swarmctl stack deploy -c", FILE=deploy.split()[-1])
     wait_served(tmp_path, 2)

@@ -67,7 +67,7 @@ def shop(directory: Path) -> dict[str, Any]:
 
     def service(*command: str, **deploy: Any) -> dict[str, Any]:
         deploy["update_config"] = {"monitor": "1ms"}
-        return {"image": "host", "command": command, "deploy": deploy}
+        return {"image": "host", "user": "root", "command": command, "deploy": deploy}
 
     nginx = (
         f"exec {shutil.which('nginx')} -e stderr -p {directory} -c $$CREDENTIALS_DIRECTORY/nginx"
