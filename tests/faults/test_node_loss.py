@@ -112,6 +112,7 @@ def test_at_most_one_task_runs_during_a_partition(cluster, tmp_path: Path, agent
 def test_migration_runs_once_in_a_partition(cluster, tmp_path: Path, case):
     job = {
         "image": "host",
+        "user": "root",
         "command": ["sh", "-c", "echo run >> runs; until [ -e end ]; do sleep 0.1; done"],
         "working_dir": str(tmp_path),
         "stop_grace_period": "1s",

@@ -25,6 +25,7 @@ STACK = f"""
 services:
   web:
     image: host
+    user: root
     command: ["{sys.executable}", WEB]
     networks: [front]
     ports: ["8080:80", "{SECOND_ADDRESS}:8081:80"]

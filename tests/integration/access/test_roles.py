@@ -94,7 +94,8 @@ def test_operator_keeps_the_values_that_it_cannot_see(node, users):
     ):
         operator.output(*command.split())
     spec = stored(node, "shop_web").spec
-    assert {f"DB_PASSWORD={PASSWORD}", "RELEASE=1"} == set(spec.task.container.env)
+    expected = [f"DB_PASSWORD={PASSWORD}", "PYTHONUNBUFFERED=1", "RELEASE=1"]
+    assert expected == sorted(spec.task.container.env)
     assert 2 == spec.replicated.replicas
     assert "requires the deployer role for stack shop" in refusal(
         operator, "service", "update", "--env-add=A=b", "shop_web"

@@ -27,7 +27,13 @@ def test_loopback_listener_is_reported_and_stays_private(site, tmp_path):
         "update_config": {"monitor": "100ms"},
     }
     command = [sys.executable, "-Sc", SERVER]
-    service = {"image": "host", "command": command, "ports": ["8090:8090"], "deploy": deploy}
+    service = {
+        "image": "host",
+        "user": "root",
+        "command": command,
+        "ports": ["8090:8090"],
+        "deploy": deploy,
+    }
     file.write_text(json.dumps({"services": {"api": service}}))
     site.ctl("stack", "deploy", "-c", str(file), "own")
     wait(lambda: ERROR in site.ctl("service", "ps", "--no-trunc", "own_api"), "the error")
@@ -50,6 +56,7 @@ def test_replacement_that_listens_only_on_loopback_fails(site, tmp_path, order):
         settings = {"order": order, "monitor": "2s"}
         service = {
             "image": "host",
+            "user": "root",
             "command": [sys.executable, "-Sc", f"import os{script}"],
             "ports": ["8091:8091"],
             "x-swarmd": {"auto_port": True},

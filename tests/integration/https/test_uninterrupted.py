@@ -21,6 +21,7 @@ STACK = f"""
 services:
   web:
     image: host
+    user: root
     command: {PYTHON} -m gunicorn --threads 4 web:app
     x-swarmd: {{artifact: ./web, auto_port: true, health_http: /, domains: [shop.test]}}
     healthcheck: {{interval: 1s, timeout: 20s, start_period: 60s}}
@@ -30,6 +31,7 @@ services:
       rollback_config: {{order: start-first, parallelism: 2, monitor: 1s}}
   chat:
     image: host
+    user: root
     command: {PYTHON} chat.py
     x-swarmd: {{artifact: ./chat, auto_port: true, domains: [chat.test]}}
     deploy:

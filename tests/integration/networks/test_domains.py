@@ -78,6 +78,7 @@ def test_target_that_the_user_also_publishes_stays_open(cluster):
 def deploy(cluster, directory, stack, names, *flags, fails=False, **options):
     web = {
         "image": "host",
+        "user": "root",
         "command": [PYTHON, "-Sc", SERVER, f"{stack}.test"],
         "healthcheck": {"interval": "100ms", "retries": 100},
         "deploy": {"update_config": {"order": "start-first", "monitor": "100ms"}},
