@@ -60,6 +60,7 @@ PROBE_DIFFERENCES = {
         "variable SWARMD_TASK_ID",
         "variable SWARMD_SUPERVISOR",
     ],
+    "`PYTHONUNBUFFERED`": ["variable PYTHONUNBUFFERED"],
     "Open files": ["RLIMIT_NOFILE"],
     "`SIGPIPE` and `SIGXFSZ`": ["ignored signals"],
     "Session and cgroup": ["leads its session"],
