@@ -52,6 +52,7 @@ def write_stack(project, release):
         return name, {
             "image": image,
             "command": command,
+            "user": "root",
             "working_dir": str(project) if is_host else "/",
             "environment": {"RELEASE": release},
             "deploy": {"replicas": 3 if name == "chat" else 2},
