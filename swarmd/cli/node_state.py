@@ -106,7 +106,8 @@ def _check_control_socket(report: NodeReport) -> str:
 
 def _check_descriptors(report: NodeReport) -> str:
     """Return an error if a process cannot open files. The parent then cannot update its report."""
-    for process in ({"name": "swarmd", "pid": report.pid}, *report.facts.get("processes", ())):
+    parent: dict[str, Any] = {"name": "swarmd", "pid": report.pid}
+    for process in (parent, *report.facts.get("processes", ())):
         if (pid := process["pid"]) and (limit := _exhausted_file_limit(pid)) is not None:
             return (
                 f"{process['name']} (PID {pid}) has reached its limit of {limit} open files:"

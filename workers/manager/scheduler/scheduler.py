@@ -210,8 +210,8 @@ class Scheduler:
         if values.data_from:
             self._followed.add(values.data_from)
         service = tx.services.get(group[0].service_id)
-        is_tied = values.pin or values.data_from or affinity.has_pins(service)
-        is_tied = is_tied or affinity.first_node(tx, group[0])
+        is_tied = bool(values.pin or values.data_from or affinity.has_pins(service))
+        is_tied = is_tied or bool(affinity.first_node(tx, group[0]))
         companions = self._groups.of(group[0].service_id)
         is_bound = bool(tasks.node_constraint(group[0].spec))
         for task in filter(is_desired, group):

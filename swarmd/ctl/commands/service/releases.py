@@ -1,6 +1,5 @@
 """The `swarmctl service history` and `promote` commands, `rollback --to` and `update --canary`."""
 
-from itertools import pairwise
 from typing import Any, Final
 
 import click
@@ -59,7 +58,7 @@ async def history(control: Control, service_name: str, *, diff: bool, output_for
     if not diff:
         output.show_history(output_format, response, list(map(_summarize, response.revisions)))
         return
-    for previous, revision in pairwise([None, *response.revisions]):
+    for previous, revision in zip([None, *response.revisions], response.revisions, strict=False):
         note = revision.note
         action, author = output.describe_action(note), output.describe_author(note)
         age = format_age(note.time)

@@ -156,7 +156,9 @@ class Steps:
         await retry(attempt, self.seconds)
 
     async def _read_node(self) -> api.Node:
-        return await retry(partial(resolve, self.control, "node", self.plan.node.id), self.seconds)
+        read = partial(resolve, self.control, "node", self.plan.node.id)
+        node: api.Node = await retry(read, self.seconds)
+        return node
 
     async def _read_holdings(self) -> list[Holding]:
         read = partial(holdings.read, self.control.channel, self.plan.node.id)

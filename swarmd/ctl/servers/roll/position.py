@@ -12,7 +12,7 @@ import json
 import os
 import socket
 import time
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Final, Self
 
 import click
@@ -65,7 +65,7 @@ async def require_unlocked(control: Control, stored: Stored, seconds: float) -> 
         return
     kind = "retirement" if stored.position.digest == rolls.RETIREMENT else "roll"
     click.echo(f"Checking whether the previous {kind} is running (up to {seconds:g} s)", err=True)
-    challenge = Position(**asdict(stored.position) | {"is_challenged": True})
+    challenge = replace(stored.position, is_challenged=True)
     deadline = time.monotonic() + seconds
     is_silent = await _write(control, stored, challenge)
     while is_silent and time.monotonic() < deadline:

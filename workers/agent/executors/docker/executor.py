@@ -242,9 +242,10 @@ class DockerExecutor:
             raise errors[0]
 
     async def _containers(self, label: str) -> list[dict[str, Any]]:
-        return await self._engine.call(
+        containers: list[dict[str, Any]] = await self._engine.call(
             lambda client: client.containers(all=True, filters={"label": [label]})
         )
+        return containers
 
     async def _remove_orphan(self, container_id: str, name: str) -> None:
         if not self._sweeps.error:

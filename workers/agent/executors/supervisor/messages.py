@@ -129,7 +129,7 @@ class ProgramSettings:
             for target in received.get("log_targets", ())
         ]
         rules = [PathRule(RuleKind(kind), *rest) for kind, *rest in received.get("path_rules", ())]
-        nested = {"limits": limits, "log_targets": targets, "path_rules": rules}
+        nested: dict[str, Any] = {"limits": limits, "log_targets": targets, "path_rules": rules}
         return cls(**_known_fields(cls, received) | nested)
 
     def unsupported_fields(self, known: frozenset[str]) -> list[str]:
@@ -252,7 +252,8 @@ class Changes:
         received = json.loads(text)
         programs = [ProgramStatus.from_dict(status) for status in received["programs"]]
         sockets = [HeldSocket(*entry) for entry in received.get("sockets", ())]
-        return cls(**_known_fields(cls, received) | {"programs": programs, "sockets": sockets})
+        nested: dict[str, Any] = {"programs": programs, "sockets": sockets}
+        return cls(**_known_fields(cls, received) | nested)
 
 
 @functools.cache

@@ -72,7 +72,7 @@ def _find(scope: Scope) -> Iterator[tuple[Hashable, RefusedError]]:
         "unconfined": (rules.check_confined, container),
     }
     for setting in _split(scope.service):
-        key = type(setting), setting.SerializeToString(deterministic=True)
+        key = setting.DESCRIPTOR.full_name, setting.SerializeToString(deterministic=True)
         checks[key] = (fields.check, setting)
     for name, (check, value) in checks.items():
         try:

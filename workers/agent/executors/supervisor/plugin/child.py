@@ -25,7 +25,8 @@ class Child:
 
     @classmethod
     def from_dict(cls, received: dict[str, Any]) -> Self:
-        return cls(**received | {"settings": ProgramSettings.from_dict(received["settings"])})
+        nested: dict[str, Any] = {"settings": ProgramSettings.from_dict(received["settings"])}
+        return cls(**received | nested)
 
     def setup(self) -> Setup:
         settings = self.settings
