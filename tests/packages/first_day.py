@@ -58,7 +58,7 @@ def node_js(cloud, tmp_path_factory):
     for requirements in (ROOT / "deploy/locked.txt", directory / "more.txt"):
         cloud.publish_wheels(requirements, "3.13")
     create = ["micromamba", "create", "-qy", "--always-copy", "-c", "conda-forge"]
-    subprocess.run([*create, "-p", directory / "node", "nodejs=22"], check=True)
+    subprocess.run([*create, "-p", directory / "node", "nodejs=26"], check=True)
     return directory / "node"
 
 
