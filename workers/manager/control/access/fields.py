@@ -216,6 +216,7 @@ LABELS: Final[Mapping[str, Rule]] = {
     labels.STOPPED: allow,
     labels.STARTED_BY: allow,  # it prevents mistakes, and grants nothing
     labels.ENV_FILE_NAMES: allow,
+    labels.OMITTED_FILES: allow,  # it only leaves files out of the next upload
     labels.RELEASE_LINK: allow,
     labels.FILES_NODE: allow,  # constraints take precedence
     labels.IMAGE_ID: allow,  # a deployer may run any image
