@@ -85,7 +85,7 @@ async def test_leader_skips_a_revision_that_differs_only_in_a_kept_secret(plane,
     await plane.run(action=Deployment.UPDATE_SECRET, subject="key", data=b"two")
     await restart(plane)
     if not has_release:
-        with pytest.raises(FailedPreconditionError, match="no earlier revision"):
+        with pytest.raises(FailedPreconditionError, match="only replaced a secret"):
             await target(plane)
         return
     chosen = await target(plane)
