@@ -5,6 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from swarmd import api
+from swarmd.api.labels import KEPT_DEFAULTS, STACK
+from swarmd.api.networks import NODES
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.ctl.rollout import following
 from workers.agent.networks.ingress.listeners import ANY_ADDRESS
@@ -34,6 +36,21 @@ def test_conflict_is_reported_by_the_task_that_loses_its_clients(listen, address
     assert (
         list(find_errors([Rival(("tcp", 80), address, "nginx", owner)], ports, tasks)) == expected
     )
+
+
+@pytest.mark.parametrize(
+    ("kept", "network", "expected"),
+    [("isolate=true", "default", ["db"]), ("isolate=true", "back", []), ("", "default", [])],
+)
+def test_default_isolation_does_not_hide_a_conflict(kept, network, expected):
+    labels = {STACK: "shop", KEPT_DEFAULTS: kept, "swarmd.isolate": "true"}
+    task = api.Task(id="db", service_annotations={"name": "shop_db", "labels": labels})
+    task.spec.container.image = "host"
+    overlay = {"id": "n", "driver_state": {"name": NODES}}
+    overlay["spec"] = {"annotations": {"name": f"shop_{network}"}}
+    task.networks.add(network=overlay, addresses=["10.0.1.2/24"])
+    rival = Rival(("tcp", 80), ANY_ADDRESS, "redis", "db")
+    assert list(find_errors([rival], [PublishedPort("tcp", 80, "web")], [task])) == expected
 
 
 async def test_client_fetches_missing_output_once():

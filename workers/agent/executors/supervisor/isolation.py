@@ -9,19 +9,29 @@ from swarmd import api
 from swarmd.api import labels, networks
 from swarmd.api.networking.endpoints import is_managed
 from swarmd.api.networking.private_networks import shares_host_network
-from swarmd.api.settings import options
+from swarmd.api.settings import options, spec_defaults
 from workers.agent.executors.supervisor import cgroup
 
 
 def is_isolated(task: api.Task) -> bool:
     """Return whether the task shares the host's network, but is restricted to its own."""
-    network_ids = attached_network_ids(task)
-    if not network_ids or not shares_host_network(task):
+    if not attached_network_ids(task) or not shares_host_network(task):
         return False
     if (isolate := options.of_task(task).isolate) is not None:
         return isolate
     # Stacks of 0.8.0 and of Docker's clients do not set the option, and their default network is
     # open.
+    return _has_chosen_network(task)
+
+
+def is_isolated_by_choice(task: api.Task) -> bool:
+    """Return whether its user has isolated the task, and so expects no clients on localhost."""
+    is_default = "isolate" in spec_defaults.read_kept(task.service_annotations)
+    return is_isolated(task) and (not is_default or _has_chosen_network(task))
+
+
+def _has_chosen_network(task: api.Task) -> bool:
+    network_ids = attached_network_ids(task)
     stack = task.service_annotations.labels.get(labels.STACK)
     return not stack or any(
         attachment.network.spec.annotations.name != f"{stack}_default"

@@ -11,7 +11,7 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.api.networking import endpoints, listening
 from swarmd.common.logs import fields, get_logger
 from swarmd.system.network.socket_owners import Owner, find_owners
-from workers.agent.executors.supervisor.isolation import is_isolated
+from workers.agent.executors.supervisor.isolation import is_isolated_by_choice
 from workers.agent.networks.ingress.listeners import (
     ANY_ADDRESS,
     Listener,
@@ -121,7 +121,7 @@ def find_errors(
             elif rival.task_id == task.id and not _has_other_route(task, rival):
                 text = (
                     f"service {port.service} publishes port {name}, and gets its clients: listen on"
-                    " another port, or set isolate if only overlay networks need this one"
+                    " another port, or set private_network"
                 )
             else:
                 continue
@@ -143,7 +143,7 @@ def _has_other_route(task: api.Task, rival: Rival) -> bool:
     is_target = any(port.target_port == rival.key[1] for port in task.endpoint.ports)
     return (
         is_target
-        or is_isolated(task)
+        or is_isolated_by_choice(task)
         or rival.address in endpoints.addresses(task.networks).values()
     )
 
