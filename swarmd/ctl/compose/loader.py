@@ -126,7 +126,8 @@ class Loader:
         """Limit the size of the project, which each kind of reference can multiply."""
         self._chars += chars
         if self._chars > 2 * MAX_CHARS:
-            raise ComposeError(f"the project expands to more than {2 * MAX_CHARS >> 20} MiB")
+            size = f"{2 * MAX_CHARS >> 20} MiB"
+            raise ComposeError(f"the project expands to more than {size}: split it into stacks")
 
     def _resolve_references(self, document: Document, value: Value, scope: _Scope) -> Value:
         """Apply `extends` and `include`."""

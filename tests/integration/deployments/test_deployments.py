@@ -5,6 +5,7 @@ import re
 import signal
 
 import pytest
+import yaml
 
 from tests.integration.deployments.stacks import ctl, served, spawn, write_release
 from tests.support.nodes.cluster import RealNode, wait
@@ -182,6 +183,11 @@ def test_stack_over_the_usual_message_limit_is_a_stored_deployment(node, tmp_pat
     assert 45 == len(ctl(node, "stack services -q large").stdout.split())
 
     file.write_text(json.dumps({"services": {f"s{number}": service for number in range(340)}}))
+    assert "more than 32 MiB: split" in ctl(node, f"stack deploy -c {file} large", 1).stderr
+
+    # With three bytes for each character, the specs reach their limit before the project does.
+    service = {"image": "host", "command": ["true", *["€" * 17_000] * 2]}
+    file.write_text(yaml.dump({"services": {f"s{number}": service for number in range(340)}}))
     assert "the limit is 32 MiB" in ctl(node, f"stack deploy -c {file} large", 1).stderr
     ctl(node, "stack rm large")
 
