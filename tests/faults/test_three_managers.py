@@ -195,7 +195,8 @@ def test_dependencies_and_schedules_survive_faults(
     """Check that dependencies start in order and that the job keeps running, once per tick."""
     first, file, runs = managers.nodes[0], tmp_path / "shop.yml", tmp_path / "nights"
     tmp_path.chmod(0o777)
-    file.write_text(SHOP.replace("MARKS", str(tmp_path)))
+    stack = SHOP.replace("image: host", "image: host\n    user: root")
+    file.write_text(stack.replace("MARKS", str(tmp_path)))
     deployed = first.ctl("stack", "deploy", "-c", str(file), "shop")
     assert 0 == deployed.returncode, deployed.stderr
     for seed in range(2):

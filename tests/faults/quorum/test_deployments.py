@@ -31,10 +31,10 @@ def test_rollback_ends_without_its_client_and_two_leaders(managers: Managers, tm
 
     node = managers.nodes[0]
     (tmp_path / "go-1").touch()
-    ctl(node, f"{write_release(tmp_path, 1, MIGRATION)} shop")
+    ctl(node, f"{write_release(tmp_path, 1, MIGRATION, user='root')} shop")
     try:
         with spawn(
-            node, f"{write_release(tmp_path, 2, MIGRATION)} --rollback-on-failure shop"
+            node, f"{write_release(tmp_path, 2, MIGRATION, user='root')} --rollback-on-failure shop"
         ) as client:
             try:
                 wait(lambda: "start-2" in steps(), "the migration")
@@ -64,12 +64,12 @@ def test_client_deploys_and_rolls_back_while_a_manager_runs_0_3(tmp_path):
     with RealNode() as new, UpgradableNode("--hostname=old") as old:
         old.use(release)
         Managers([new, old]).form()
-        stderr = ctl(new, f"{write_release(tmp_path, 1)} shop").stderr
+        stderr = ctl(new, f"{write_release(tmp_path, 1, user='root')} shop").stderr
         assert "takes no lock" in stderr
         assert "upgrade old" in stderr
 
         # The old manager does not have the API at all.
-        deploy = f"-s {old.socket} {write_release(tmp_path, 2, 'exit 4')}"
+        deploy = f"-s {old.socket} {write_release(tmp_path, 2, 'exit 4', user='root')}"
         stderr = ctl(new, f"{deploy} --rollback-on-failure shop", 1).stderr
         assert "upgrade the managers" in stderr
         assert "The deployment of shop failed, and it is back at revision 1" in stderr

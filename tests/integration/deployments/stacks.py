@@ -15,7 +15,7 @@ def ctl(node, command, status=0):
     return result
 
 
-def write_release(directory, version, migration="true"):
+def write_release(directory, version, migration="true", **fields):
     """Write a stack whose web service logs its version. Return the deploy command."""
     common = {"image": "host", "working_dir": str(directory), "environment": {"V": str(version)}}
     services = {
@@ -31,7 +31,7 @@ def write_release(directory, version, migration="true"):
     }
     file = directory / f"{version}.json"
     file.write_text(
-        json.dumps({"services": {key: common | item for key, item in services.items()}})
+        json.dumps({"services": {key: common | item | fields for key, item in services.items()}})
     )
     return f"stack deploy -c {file}"
 
