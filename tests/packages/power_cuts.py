@@ -115,7 +115,7 @@ def test_move_from_supervisord_and_back(cloud, add):
 def test_worker_serves_its_ports_without_a_manager(cloud, add):
     manager, worker = add(), add()
     manager.check(START)
-    token = manager.check("swarmctl cluster join-token -q worker")
+    token = manager.check("swarmctl cluster join-token -q worker 2>/dev/null")
     worker.check(
         f"{START} --join-addr 10.0.0.1:4242 --join-token {token}; echo up >/srv/index.html"
     )

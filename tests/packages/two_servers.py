@@ -34,7 +34,9 @@ def start_cluster(cloud: Cloud) -> tuple[SystemdSystem, SystemdSystem]:
         systemctl disable --now firewalld
     """)
     second = cloud.add_server("node2", ADDRESSES[1], first.tree)
-    token = first.check("swarmd start >/dev/null 2>&1; swarmctl cluster join-token -q worker")
+    token = first.check(
+        "swarmd start >/dev/null 2>&1; swarmctl cluster join-token -q worker 2>/dev/null"
+    )
     second.check(f"swarmd start --join-addr {ADDRESSES[0]}:4242 --join-token {token}")
     first.check("""
         swarmctl network create back

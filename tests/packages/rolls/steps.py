@@ -68,7 +68,7 @@ def create_old_cluster(cloud, version, directory):
     node1, *others = servers = create_servers(cloud, template, "admin")
     node1.check(f"{POSTPONE_JOBS}; swarmd start")
     deploy_shop(cloud, node1)
-    token = node1.check("swarmctl cluster join-token -q manager")
+    token = node1.check("swarmctl cluster join-token -q manager 2>/dev/null")
     for server in others:
         server.check(f"swarmd start --join-addr {ADDRESSES[0]}:4242 --join-token {token}")
     node1.wait(HAS_THREE_MANAGERS)
