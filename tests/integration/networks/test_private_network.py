@@ -365,4 +365,7 @@ def test_deployment_fails_if_another_program_has_its_port(cluster, tmp_path):
     result = deploy("second", "8100")
     assert result.returncode == 1
     assert "service first_web publishes port 8100/tcp" in result.stderr
+    assert "or set private_network" in result.stderr
+    result = deploy("second", "8100", **{"x-swarmd": {"private_network": True}})
+    assert result.returncode == 0, result.stderr
     cluster.ctl("stack", "rm", "first", "second")
