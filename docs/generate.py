@@ -15,7 +15,7 @@ from prometheus_client.core import Metric
 from docs import stack_schema
 from swarmd.api import labels
 from swarmd.api.replicas import overlap, state, summary
-from swarmd.api.settings import kinds, spec_defaults
+from swarmd.api.settings import spec_defaults
 from swarmd.api.settings.options import OPTIONS, Option, Scope
 from swarmd.api.settings.spec_defaults import Source
 from swarmd.cli.chaos import chaos
@@ -126,8 +126,6 @@ def _option_details(option: Option) -> Iterator[str]:
     yield f"- A change replaces tasks: {replaces}"
     if option.requires:
         yield f"- Requires `{OPTIONS[option.requires].flag}`"
-    if option.feature:
-        yield f"- Minimum version: {kinds.SINCE[option.feature]}"
 
 
 async def _collect_metrics() -> list[Metric]:
