@@ -17,7 +17,7 @@ from swarmd import api
 from swarmd.api.labels import OMITTED_FILES
 from swarmd.api.releases import artifacts
 from swarmd.api.releases.artifact_sources import UPLOAD, Source, parse_directory
-from swarmd.api.settings import option_support, options
+from swarmd.api.settings import options
 from swarmd.common import masking
 from swarmd.ctl.client.connection import CALL_TIMEOUT_SECONDS, Control
 from swarmd.ctl.client.image_digests import SpecChange
@@ -25,7 +25,7 @@ from swarmd.ctl.client.references import add_references
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.output.words import listed
-from swarmd.errors import SwarmError, UnavailableError, UnimplementedError
+from swarmd.errors import SwarmError, UnavailableError
 from swarmd.features.artifacts import limits
 
 TYPE_CHECKING = False  # most commands need neither tarfile nor these messages
@@ -109,8 +109,6 @@ async def pin_artifacts(
                 if (source, secret_id) not in pinned and source != old:
                     pinned[source, secret_id] = await _pin(control, source, secret_id, old)
                 options.set_option(spec, _OPTION, str(pinned.get((source, secret_id), source)))
-        if source.is_local and "#" in source.location:  # only now known to name a directory
-            await option_support.check_managers(control.api.ListNodes, spec, current)
 
 
 @contextmanager
@@ -124,9 +122,7 @@ def _name_errors(source: Source) -> Iterator[None]:
     except (SwarmError, OSError, aio.AioRpcError) as error:
         cause = from_rpc_error(error) if isinstance(error, aio.AioRpcError) else error
         reason = str(cause)
-        if isinstance(cause, UnimplementedError):
-            reason = "the manager is too old for artifacts: upgrade it to 0.3.0 or later"
-        elif isinstance(cause, OSError):
+        if isinstance(cause, OSError):
             reason = f"cannot read {cause.filename}: {cause.strerror}"
         raise SwarmError(
             f"artifact {masking.hide_credentials(source.location)}: {reason}"

@@ -1,6 +1,6 @@
 """The `swarmctl cluster` commands."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Final
 
@@ -10,8 +10,7 @@ import durationpy
 from swarmd import api
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.settings_pb2 import GetSettingsRequest, UpdateSettingsRequest
-from swarmd.api.settings import cluster_settings, kinds
-from swarmd.api.settings.cluster_settings import DEFINITIONS
+from swarmd.api.settings import cluster_settings
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
 from swarmd.ctl.command_line.click_extensions import AliasedGroup
@@ -25,7 +24,7 @@ from swarmd.ctl.output.formats import (
 from swarmd.ctl.output.render import quiet_option, show_details
 from swarmd.ctl.values import PairStrings, flatten, parse_duration, parse_options, parse_pairs
 from swarmd.ctl.views.condition import cluster_details, get_condition
-from swarmd.errors import FailedPreconditionError, PermissionDeniedError, UnimplementedError
+from swarmd.errors import PermissionDeniedError, UnimplementedError
 from swarmd.rpc.lists import get_status_name
 from swarmd.rpc.sockets import is_loopback, split_host_port
 from swarmd.rpc.updates import update_object
@@ -163,7 +162,7 @@ async def update(control: Control, name: str, **flags: Any) -> None:
     request = api.UpdateClusterRequest(spec=current.spec, rotation=rotation)
     _apply_flags(request.spec, flags)
     if settings:
-        await update_settings(control, settings)
+        await control.cluster_settings.UpdateSettings(UpdateSettingsRequest(values=settings))
     response = await update_object(control.call, current, request)
     click.echo(response.cluster.id)
     if rotation.manager_unlock_key or flags["autolock"]:
@@ -312,14 +311,3 @@ async def get_settings(control: Control) -> dict[str, str]:
             return {}
         raise
     return dict(sorted(response.values.items()))
-
-
-async def update_settings(control: Control, values: Mapping[str, str]) -> None:
-    """Change the given settings, all or none."""
-    supported = await get_settings(control)
-    if missing := [DEFINITIONS[name] for name in values if name not in supported]:
-        version = kinds.SINCE[missing[0].feature or "setting"]
-        raise FailedPreconditionError(
-            f"{missing[0].flag} needs swarmd {version} on every manager: upgrade the managers"
-        )
-    await control.cluster_settings.UpdateSettings(UpdateSettingsRequest(values=values))

@@ -9,11 +9,9 @@ import click
 
 from swarmd.api.networking import domain_names, proxy_settings
 from swarmd.api.protos.proxy_pb2 import GetProxyRequest, GetProxyResponse, ProxySettings
-from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.domains import UNSUPPORTED, list_domains
 from swarmd.ctl.client.older_releases import call_or_explain
-from swarmd.ctl.client.resolve import list_all
 from swarmd.ctl.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable_text
@@ -22,7 +20,6 @@ from swarmd.features import nginx_directives
 
 _WAIT_SECONDS: Final = 60.0
 _POLL_SECONDS: Final = 0.1
-_HEADER_BUFFERS: Final = ("large_client_header_buffers", "proxy_buffer_size")
 
 
 @click.group(cls=AliasedGroup)
@@ -71,9 +68,6 @@ async def enable(
     acme_directory: str | None,
     acme_ca: BinaryIO | None,
 ) -> None:
-    cluster = await wait_for_reports(lambda: list_all(control, "node"))
-    if proxy_protocol:
-        proxy_settings.check_nodes(cluster, "--proxy-protocol")
     settings = (await _get(control)).settings
     settings.enabled = True
     if constraints:
@@ -139,7 +133,7 @@ async def include(control: Control, file: BinaryIO | None, domain: str | None) -
     if file is None:
         click.echo(previous, nl=False)
         return
-    await _check_include(control, file.name, text := _read_text(file), is_domain=bool(name))
+    _check_include(file.name, text := _read_text(file), is_domain=bool(name))
     nodes = await _set_include(control, settings, name, text)
     if refused := next((node for node in nodes if name in node.site_errors), None):
         await _set_include(control, (await _get(control)).settings, name, previous)
@@ -167,7 +161,7 @@ async def _get(control: Control) -> GetProxyResponse:
     return response
 
 
-async def _check_include(control: Control, file_name: str, text: str, *, is_domain: bool) -> None:
+def _check_include(file_name: str, text: str, *, is_domain: bool) -> None:
     """Refuse lines that would not take effect. A manager cannot, because stored files have them."""
     block = nginx_directives.parse(text)
     if faults := [
@@ -175,10 +169,6 @@ async def _check_include(control: Control, file_name: str, text: str, *, is_doma
         *nginx_directives.find_ignored(block, is_domain=is_domain),
     ]:
         raise InvalidArgumentError("\n".join([f"{file_name} is not in use:", *faults]))
-    names = {"proxy_set_header", *(_HEADER_BUFFERS if is_domain else ())}
-    if used := names & {directive.name for directive in block}:
-        cluster = await wait_for_reports(lambda: list_all(control, "node"))
-        proxy_settings.check_nodes(cluster, min(used), "proxy.headers")
 
 
 async def _set_include(

@@ -7,7 +7,6 @@ from typing import Any, Final
 
 import click
 
-from swarmd.api import NodeRole
 from swarmd.api import grants as rules
 from swarmd.api.protos.access_pb2 import (
     CreateGrantsRequest,
@@ -16,11 +15,9 @@ from swarmd.api.protos.access_pb2 import (
     ListGrantsRequest,
     RemoveGrantsRequest,
 )
-from swarmd.api.settings import kinds
 from swarmd.api.sizes import read_size
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.older_releases import call_or_explain
-from swarmd.ctl.client.resolve import list_all
 from swarmd.ctl.command_line.click_extensions import AliasedGroup, SwarmCommand
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.formats import list_format_option, render_template, show_list
@@ -205,18 +202,8 @@ async def grant(
             raise click.UsageError("a deployer needs --run-as, the Unix user of its tasks")
         for item in grants:
             rules.set_limits(item, limits)
-    if flags or any(stack.endswith(rules.WILDCARD) for stack in stacks):
-        await _check_managers(control)
     response = await _call(control.access.CreateGrants(CreateGrantsRequest(grants=grants)))
     _report("Granted", "to", response)
-
-
-async def _check_managers(control: Control) -> None:
-    """Explain what an older leader would report as an invalid argument."""
-    managers = [node for node in await list_all(control, "node") if node.role == NodeRole.MANAGER]
-    described = [node for node in managers if node.description.hostname]
-    if outdated := [node for node in described if not kinds.reads(node, rules.LIMITS_FEATURE)]:
-        raise rules.outdated_error(outdated)
 
 
 @role.command(examples="swarmctl role ls --format '{{.User}}{{.Group}}: {{.Role}}'")

@@ -29,7 +29,7 @@ from swarmd.api.releases import artifacts, canaries
 from swarmd.api.releases.equivalence import keep_stored_form
 from swarmd.api.releases.payload_versions import base_name, next_version
 from swarmd.api.runtime import confinement, replica_data, secret_env
-from swarmd.api.settings import option_support, service_warnings, spec_defaults
+from swarmd.api.settings import service_warnings, spec_defaults
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.artifacts import pin_artifacts
 from swarmd.ctl.client.connection import Control
@@ -82,19 +82,7 @@ async def prepare(
     for kind in PAYLOAD_KINDS:  # another client may have added a later version since
         objects[kind].update(own[kind])
     existing = await list_stack_objects(control, "service", stack.name)
-    await _check_managers(control, stack, existing)
     return await resolve_specs(control, stack, objects, existing, settings, upload=True)
-
-
-async def _check_managers(
-    control: Control, stack: Stack, existing: Mapping[str, api.Service]
-) -> None:
-    needed = [
-        option
-        for name, spec in stack.services.items()
-        for option in option_support.required(spec, existing.get(name, api.Service()).spec)
-    ]
-    await option_support.check_options(control.api.ListNodes, needed)
 
 
 async def _create_objects(

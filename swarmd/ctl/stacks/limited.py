@@ -13,7 +13,7 @@ from swarmd.api.protos.access_pb2 import GetIdentityRequest, Grant
 from swarmd.api.protos.deployments_pb2 import GetDeploymentCheckRequest
 from swarmd.api.releases import artifacts
 from swarmd.api.releases.equivalence import keep_stored_form
-from swarmd.api.settings import kinds, option_support, options
+from swarmd.api.settings import kinds, options
 from swarmd.api.settings.spec_defaults import KEEP_VOLUMES
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_stack_objects
@@ -85,7 +85,6 @@ async def _omit_refused_default(control: Control, stack: Stack) -> None:
 async def _check_domains(control: Control, stack: Stack) -> None:
     """Run the only part of the check that applies to admins."""
     if specs := [spec for spec in stack.services.values() if options.of_service(spec).domains]:
-        await option_support.check_options(control.api.ListNodes, [options.OPTIONS["domains"]])
         request = GetDeploymentCheckRequest(name=stack.name, specs=specs)
         await control.deployments.GetDeploymentCheck(request)
 

@@ -15,7 +15,7 @@ from swarmd.api.releases.equivalence import keep_stored_form
 from swarmd.api.runtime import replica_data
 from swarmd.api.scheduling.constraints import InvalidConstraintError
 from swarmd.api.scheduling.placement_keys import find_mistakes
-from swarmd.api.settings import cluster_warnings, option_support, service_warnings
+from swarmd.api.settings import cluster_warnings, service_warnings
 from swarmd.features.docker_json.services import SERVICE, STATUS, read_service
 from swarmd.features.docker_json.tables import JsonObject, to_json
 from workers.web.cluster import Cluster
@@ -137,7 +137,6 @@ async def create(call: Call) -> Response:
     spec.annotations.name = spec.annotations.name or generate_name(SystemRandom())
     if credentials := call.request.headers.get(_AUTHORIZATION, ""):
         spec.task.container.pull_options.registry_auth = credentials
-    await option_support.check_managers(functools.partial(cluster.call, "ListNodes"), spec)
     reply = await cluster.call("CreateService", api.CreateServiceRequest(spec=spec))
     result = {"ID": reply.service.id} | ({"Warnings": call.warnings} if call.warnings else {})
     return json_response(result, 201)
@@ -170,8 +169,6 @@ async def update(call: Call) -> Response:
     if rollback == "previous":
         request.rollback = api.UpdateServiceRequest.Rollback.PREVIOUS
         call.warnings.extend(revisions.rollback_warnings(service))
-    list_nodes = functools.partial(cluster.call, "ListNodes")
-    await option_support.check_managers(list_nodes, spec, service.spec)
     await cluster.call("UpdateService", request)
     return json_response({"Warnings": call.warnings or None})
 

@@ -16,7 +16,7 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import revisions
 from swarmd.api.runtime import images, replica_data
 from swarmd.api.scheduling.placement_keys import find_mistakes
-from swarmd.api.settings import cluster_warnings, option_support, service_warnings
+from swarmd.api.settings import cluster_warnings, service_warnings
 from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.ctl.client.artifacts import resolve_artifact_flags
 from swarmd.ctl.client.connection import Control, with_control
@@ -85,7 +85,6 @@ async def create(
     await resolve_references(control, spec, flags)
     if not (flags["no_resolve_image"] or is_pinning_disabled()):
         await pin_images([(spec, None)])
-    await option_support.check_managers(control.api.ListNodes, spec)
     await resolve_artifact_flags(control, spec, None, flags["env_file"])
     response = await control.api.CreateService(api.CreateServiceRequest(spec=spec))
     click.echo(response.service.id)

@@ -5,25 +5,13 @@ import pytest
 from swarmd import api
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.runtime import secret_env
-from swarmd.api.settings import kinds, options
+from swarmd.api.settings import kinds
 from swarmd.errors import InvalidArgumentError
 from tests.unit.manager.common.history.releases import client
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, with_secret
 
 DATA = b"A=hush\nB=${A}\nC='${A}'\nD=${UNSET}"
-
-
-async def set_release(plane, *, is_old):
-    def change(tx):
-        node = tx.nodes.copy("a")
-        kinds.describe(node.description)
-        for plugin in node.description.engine.plugins:
-            if is_old and plugin.name == options.ENV_FORMAT_2.feature:
-                plugin.name = "other"
-        tx.nodes.update(node)
-
-    await plane.store.update(change)
 
 
 def web(secret, version=1):
@@ -35,7 +23,7 @@ def web(secret, version=1):
 
 @pytest.fixture
 async def app(plane):
-    await set_release(plane, is_old=False)
+    await plane.change(plane.node("a"), lambda node: kinds.describe(node.description))
     request = api.CreateSecretRequest(spec={"annotations": {"name": "app"}, "data": b"B=plain"})
     return (await plane.control.CreateSecret(request, client())).secret
 
@@ -62,14 +50,11 @@ def value(plane):
     return secret_env.known_variables(spec, lambda item: secrets.get(item.secret_id).spec)["B"]
 
 
-async def test_deployment_expands_once_the_node_is_upgraded(plane, app):
-    await set_release(plane, is_old=True)
+async def test_deployment_expands_a_secret_that_was_stored_in_format_1(plane, app):
     await plane.run(web(app))
     await overwrite(plane, app, data=DATA)
-    assert "is not expanded yet: upgrade a" in (await plane.run(web(app, 2))).warnings[0]
     assert "${A}" == value(plane)
 
-    await set_release(plane, is_old=False)
     (warning,) = (await plane.run(web(app, 2))).warnings
     assert "which changes B;" in warning
     assert "hush" == value(plane)
@@ -77,16 +62,6 @@ async def test_deployment_expands_once_the_node_is_upgraded(plane, app):
     assert ([], Deployment.NONE) == (again.warnings, again.members[0].change)
     await plane.run(action=Deployment.ROLLBACK)
     assert "${A}" == value(plane)
-
-
-@pytest.mark.parametrize("data", [DATA, b"2FA=1", b"A", rb"A='it\'s'"])
-async def test_new_service_avoids_an_older_node(plane, app, data):
-    await set_release(plane, is_old=True)
-    await overwrite(plane, app, data=data)
-    await plane.control.CreateService(api.CreateServiceRequest(spec=web(app)), client())
-    await plane.wait(5)
-    (task,) = plane.store.view().tasks.find()
-    assert "the .env syntax" in task.status.err
 
 
 async def test_rotation_of_another_secret_keeps_the_values(plane, app):

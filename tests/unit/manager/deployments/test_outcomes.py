@@ -4,7 +4,6 @@ from unittest import mock
 
 import pytest
 
-from swarmd import api
 from swarmd.api import labels, services
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
@@ -311,13 +310,6 @@ async def test_total_number_of_deployments_is_limited(plane, monkeypatch):
     monkeypatch.setattr(plans, "_RETAINED", 3)
     started = [(await plane.run(member("web", 1))).id for _ in range(5)]
     assert set(started[2:]) == {item.id for item in plane.store.view().deployments.find()}
-
-
-async def test_older_manager_prevents_a_stored_deployment(plane):
-    await plane.change(plane.node("a"), lambda node: setattr(node, "role", api.NodeRole.MANAGER))
-    await plane.create(api.Node(id="old", role=api.NodeRole.MANAGER))
-    with pytest.raises(FailedPreconditionError, match=r"needs swarmd 0\.4\.0 .* upgrade old"):
-        await plane.begin(member("web", 1))
 
 
 async def test_history_is_stored_once_for_each_batch_of_services(plane):
