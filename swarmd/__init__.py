@@ -7,10 +7,6 @@ The subpackages form layers that only import downwards (docs/development/archite
 modules directly in this package are the lowest layer and never import gRPC.
 """
 
-import sys
-
-from swarmd import released
-
 TYPE_CHECKING = False  # importing typing would delay the Ctrl+C handling in __main__
 if TYPE_CHECKING:
     from swarmd.config import NodeConfig
@@ -19,8 +15,6 @@ if TYPE_CHECKING:
 __all__ = ["Node", "NodeConfig", "__version__"]
 
 __version__ = "0.9.0"
-
-sys.meta_path.insert(0, released.Finder())  # type: ignore[arg-type]
 
 _PUBLIC = {"Node": "swarmd.node.node", "NodeConfig": "swarmd.config"}
 

@@ -87,21 +87,13 @@ class Dependencies:
 class Node:
     """A cluster node. It can be started once, and stopped any number of times."""
 
-    def __init__(
-        self,
-        config: NodeConfig,
-        dependencies: Dependencies | None = None,
-        *,
-        means: Dependencies | None = None,  # the released name of `dependencies`
-    ) -> None:
-        if dependencies and means:
-            raise TypeError("means is another name for dependencies: pass only one of them")
+    def __init__(self, config: NodeConfig, dependencies: Dependencies | None = None) -> None:
         self.started = asyncio.Event()
         self.ready = asyncio.Event()
         self.stopped = asyncio.Event()
         self.closed = asyncio.Event()
         self._config = config
-        self._dependencies = dependencies or means or Dependencies()
+        self._dependencies = dependencies or Dependencies()
         self._state_dir = StateDir(config.state_dir)
         self._real_state_dir = os.path.realpath(config.state_dir)
         self._facts = plan.NodeFacts(joins=bool(config.join_addr))
@@ -217,9 +209,7 @@ class Node:
                 quorum=is_shared(self._state_dir.quorum),
                 has_tasks=None if os.path.lexists(self._state_dir.tasks_db) else False,  # noqa: ASYNC240
             )
-            async with keep_report(
-                self._state_dir.node_report, self._describe, self._dependencies.random
-            ) as report:
+            async with keep_report(self._state_dir.node_report, self._describe) as report:
                 self._report_change = report.change
                 async with asyncio.TaskGroup() as group:
                     watch = group.create_task(self._watch_state_dir(lock), name="state directory")

@@ -24,10 +24,8 @@ import json
 from collections.abc import AsyncIterator, Callable, Collection
 from dataclasses import asdict
 from pathlib import Path
-from random import Random
 from typing import Any
 
-from swarmd.common import logs
 from swarmd.errors import CannotBootError
 from swarmd.node.phases import NodePhase
 from swarmd.node.plan import OPTIONAL, NodeFacts, is_unsupervised, missing, obstacle
@@ -91,7 +89,7 @@ def _describe_process(worker: WorkerState) -> dict[str, Any]:
 class ReportWriter:
     """A background writer that coalesces changes made during a write."""
 
-    def __init__(self, path: Path, snapshot: Snapshot, random: Random | None = None) -> None:  # noqa: ARG002 - part of the released signature
+    def __init__(self, path: Path, snapshot: Snapshot) -> None:
         self._file = MirroredFile(path)
         self._snapshot = snapshot
         self._changed = asyncio.Event()
@@ -118,11 +116,9 @@ class ReportWriter:
 
 
 @contextlib.asynccontextmanager
-async def keep_report(
-    path: Path, snapshot: Snapshot, random: Random
-) -> AsyncIterator[ReportWriter]:
+async def keep_report(path: Path, snapshot: Snapshot) -> AsyncIterator[ReportWriter]:
     """Keep the report up to date during the block, and write it once more on exit."""
-    report = ReportWriter(path, snapshot, random)
+    report = ReportWriter(path, snapshot)
     report.change()
     async with asyncio.TaskGroup() as group:
         group.create_task(report.run(), name="node report")
@@ -130,7 +126,3 @@ async def keep_report(
             yield report
         finally:
             report.close()
-
-
-NodeReport = ReportWriter  # the name in 0.1.0
-log = logs.get_logger(__name__)  # part of the released API

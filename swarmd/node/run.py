@@ -27,7 +27,6 @@ async def run_node(
     dependencies: Dependencies | None = None,
     *,
     on_closed: Callable[[], None] = lambda: None,
-    means: Dependencies | None = None,  # the released name of `dependencies`
 ) -> int:
     """Run a node until it stops or fails, and return the process exit status.
 
@@ -37,7 +36,7 @@ async def run_node(
     """
     configure_process()
     logs.set_up("swarmd", config.log_level, config.log_format)
-    node, requests = Node(config, dependencies, means=means), RequestQueue()
+    node, requests = Node(config, dependencies), RequestQueue()
     with requests.listen_for_signals():
         await node.start()
         try:

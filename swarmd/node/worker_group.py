@@ -83,8 +83,6 @@ class WorkerGroup:
         for supervisor, _ in self._members.values():
             supervisor.kill()
 
-    tell_others = broadcast  # the name before 0.3.0
-
     def _start(self, name: str) -> None:
         supervisor = self._create_supervisor(name)
         task = self._group.create_task(self._supervise(name, supervisor), name=f"supervise {name}")

@@ -43,11 +43,6 @@ class Field:
         """Return a copy with the given precision. A negative precision counts as unset."""
         return replace(self, precision=None if precision is None or precision < 0 else precision)
 
-    # Aliases for the names used in 0.2.0.
-    MOST_WIDTH: ClassVar[int] = MAX_WIDTH
-    of_width = with_width
-    of_precision = with_precision
-
     def without(self, *flags: str) -> Self:
         """Return a copy without the given flags."""
         return replace(self, flags=self.flags.difference(flags))

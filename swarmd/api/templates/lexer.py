@@ -74,8 +74,6 @@ class Action:
         line = self.source.count("\n", 0, self.start) + 1
         return TemplateError(f"template: expansion:{line}: {fault}")
 
-    wrong = error  # the name in 0.2.0
-
 
 def tokenize(source: str, budget: Budget) -> Iterator[str | Action]:
     """Yield text and actions in order. Comments are dropped, but their trim markers apply."""

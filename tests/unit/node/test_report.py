@@ -3,7 +3,6 @@
 import asyncio
 import json
 from dataclasses import replace
-from random import Random
 
 import pytest
 
@@ -74,7 +73,7 @@ def test_each_process_is_reported():
 
 async def test_final_state_is_written_on_exit(tmp_path):
     facts = {"count": 0}
-    async with keep_report(tmp_path / "node.json", lambda: facts, Random(0)) as report:
+    async with keep_report(tmp_path / "node.json", lambda: facts) as report:
         for _ in range(100):
             facts["count"] += 1
             report.change()
@@ -82,7 +81,7 @@ async def test_final_state_is_written_on_exit(tmp_path):
 
 
 async def test_write_failure_is_logged_once(tmp_path, caplog):
-    async with keep_report(tmp_path / "missing" / "node.json", dict, Random(0)) as report:
+    async with keep_report(tmp_path / "missing" / "node.json", dict) as report:
         report.change()
     assert ["cannot write a file; retrying", "cannot keep a file in memory"] == [
         record.message for record in caplog.records
@@ -91,7 +90,7 @@ async def test_write_failure_is_logged_once(tmp_path, caplog):
 
 async def test_failed_write_is_retried(tmp_path, caplog):
     path = tmp_path / "run" / "node.json"
-    async with keep_report(path, dict, Random(0)), asyncio.timeout(60):
+    async with keep_report(path, dict), asyncio.timeout(60):
         while not caplog.records:  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(0.01)
         path.parent.mkdir()
