@@ -8,8 +8,6 @@ umask 022 # readable by all users and writable only by root, regardless of the c
 opt=$root/opt/swarmd
 etc=$root/etc/swarmd
 needrestart=$root/etc/needrestart/conf.d/swarmd.conf
-# Releases before 0.3.0 do not read the saved options under the unit. This prefix passes them on.
-options_wrapper='/opt/swarmd/latest/bin/swarmd unit exec '
 released=/opt/swarmd/bin/swarmd
 commands=(swarmd swarmctl supervisord supervisorctl)
 
@@ -34,7 +32,7 @@ flush() {
 # Succeed if the Debian package made this installation or has taken it over.
 is_packaged() { [ -e "$opt/packaged" ]; }
 
-# The new unit must be loaded before the node restarts, because it ignores an older node's STOPPING=1.
+# load_unit: exempt the unit from needrestart, and have systemd read it.
 load_unit() {
   mkdir -p "${needrestart%/*}"
   [ -e "$needrestart" ] || write_file "$needrestart" <<'END'
@@ -48,16 +46,13 @@ END
     say "Warning: a drop-in overrides ExecStart. Update it to match the one in \`systemctl cat swarmd\`, or the next start will time out"
 }
 
-# host_settings: this host's supervisord.conf, without the wrapper that place_settings may have added.
-host_settings() { sed "s|^command=$options_wrapper|command=|" "$etc/supervisord.conf"; }
-
 # settings_of RELEASE: print the supervisord.conf that a release ships.
 settings_of() {
   sed 's|^command=swarmd run|command=/opt/swarmd/bin/swarmd run|' "$1"/lib/python*/site-packages/swarmd/supervisord.conf 2>/dev/null
 }
 
 # has_settings_of LINK: succeed if this host's supervisord.conf is the one that a release ships.
-has_settings_of() { [ "$(host_settings)" = "$(settings_of "$opt/$1")" ]; }
+has_settings_of() { [ "$(cat "$etc/supervisord.conf")" = "$(settings_of "$opt/$1")" ]; }
 
 # Convert an installation without release directories into the release "first". Its node may still be running and
 # using the old paths, so the interpreter and packages stay in place and only the commands move.
@@ -109,6 +104,9 @@ try_release() {
 # place_settings: install supervisord.conf. If it was modified locally, keep it and write supervisord.conf.new.
 place_settings() {
   local conf=$etc/supervisord.conf
+  # Stored data: going back to 0.1.0 or 0.2.0 put this prefix before the node's command.
+  local prefix='^command=/opt/swarmd/latest/bin/swarmd unit exec '
+  if grep -qs "$prefix" "$conf"; then sed -i --follow-symlinks "s|$prefix|command=|" "$conf"; fi
   settings_of "$opt/current" >"$conf.new"
   if [ -e "$conf" ] && ! has_settings_of current && ! has_settings_of previous; then
     say "$conf was changed on this host and is kept; the new version is in $conf.new"
@@ -116,12 +114,6 @@ place_settings() {
     sync "$conf.new"
     mv -f "$conf.new" "$conf"
   fi
-  local prefix=
-  case $(release current) in first | 0.[12].*) [ ! -e "$opt/latest" ] || prefix=$options_wrapper ;; esac
-  conf=$(readlink -f "$conf")
-  cp -p "$conf" "$conf.tmp" # write_file then keeps its owner and mode
-  # shellcheck disable=SC2094 # write_file replaces the file only after the end of its input.
-  sed -E "s|^command=($options_wrapper)?$released |command=$prefix$released |" "$conf" | write_file "$conf"
 }
 
 # prepare_release: install a new release and set $new to its directory. The host does not use it yet.
@@ -195,11 +187,6 @@ unblock_supervisord() {
     if systemd_runs; then systemctl daemon-reload; fi
     say "$unit is no longer blocked. To run its programs:   systemctl enable --now $unit"
   done
-}
-
-# prepare_downgrade VERSION: releases before 0.7.0 cannot let the unit of a supervisord control its stack.
-prepare_downgrade() {
-  case $1 in first | 0.[1-6].*) [ -n "$root" ] || "$opt/latest/bin/swarmd" unit downgrade ;; esac
 }
 
 # remove_releases: stop the node and its tasks, and delete everything except the state and modified configuration.

@@ -24,17 +24,6 @@ ENGINE_API_TLS_FILES: Final = ("ca.pem", "cert.pem", "key.pem")
 DEFAULT_POOL: Final = ipaddress.IPv4Network("10.0.0.0/8")
 DEFAULT_REMOTE_API: Final = "0.0.0.0:4242"
 DEFAULT_DATA_PATH_PORT: Final = 4789
-_ADDED_AFTER_0_1: Final = (
-    "control_group",
-    "default_addr_pool",
-    "default_addr_pool_mask_length",
-    "data_path_addr",
-    "data_path_port",
-    "listen_engine_api",
-    "engine_api_tls",
-    "networks",
-    "exec",
-)
 LIST_OPTIONS: Final = frozenset(
     {
         "engine_addr",
@@ -151,18 +140,8 @@ class NodeConfig:
         return dict(json.loads(json.dumps(options, default=str)))
 
     def to_json(self) -> str:
-        """Serialize the options for a subprocess. Never log the result: it may contain secrets.
-
-        After a downgrade, a 0.1.0 subprocess rejects unknown options, so newer options are only
-        included if they are set.
-        """
-        options = asdict(self)
-        for name in _ADDED_AFTER_0_1:
-            if not options[name]:
-                del options[name]
-        if self.max_retained_log_bytes == DEFAULT_RETAINED_LOG_BYTES:
-            del options["max_retained_log_bytes"]
-        return json.dumps(options, default=str)
+        """Serialize the options for a subprocess. Never log the result: it may contain secrets."""
+        return json.dumps(asdict(self), default=str)
 
     @classmethod
     def from_json(cls, text: str) -> "NodeConfig":

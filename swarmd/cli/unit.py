@@ -1,11 +1,10 @@
 """The commands that the systemd unit runs.
 
 supervisord is the unit's main process, so that the node can restart without affecting its tasks.
-Only these commands may notify systemd (NotifyAccess=exec): nodes before 0.3.0 send STOPPING=1 when
-they restart, which would make systemd kill the tasks.
+Only these commands may notify systemd (NotifyAccess=exec).
 
 After `deploy/install --back` the unit still runs these commands from the newer release, so they
-must work with an older node and plugin.
+must work with the previous version's node and plugin.
 """
 
 import contextlib
@@ -26,7 +25,7 @@ import click
 
 from swarmd.cli import lifecycle
 from swarmd.cli import supervisord as sv
-from swarmd.cli.last_options import flags, last_options, supervised_options
+from swarmd.cli.last_options import flags, last_options
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.cli.systemd import UNIT, UnitConfig, find_unit
@@ -36,7 +35,6 @@ from swarmd.ctl.command_line.warning import format_warning, warn
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.launcher import python_command
 from swarmd.state import supervisord_files, supervisords
-from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import StateDir
 from swarmd.system.files.flushing import flush_user_files
 from swarmd.system.processes import cgroup_files
@@ -169,37 +167,14 @@ def leave(state_dir: Path, **_: object) -> None:
             warn(f"start supervisord for {moved.settings.file}: {error}")
 
 
-@unit.command()
-@CONFIG_OPTION
-@STATE_DIR_OPTION
-def downgrade(state_dir: Path, **_: object) -> None:
-    """Before a release below 0.7.0 is installed: block the units that control a stack."""
-    from swarmd.ctl.supervisord import unit as stack_unit  # noqa: PLC0415
-
-    with lifecycle.report_errors():
-        for record in StackUnit.read_all(StateDir(state_dir)):
-            if stack_unit.is_attached(record.name):
-                stack_unit.detach(record, StateDir(state_dir))
-
-
-@unit.command("exec", context_settings={"allow_interspersed_args": False})
-@click.argument("command", nargs=-1, required=True)
-def exec_with_saved_options(command: tuple[str, ...]) -> None:
-    """Run a release before 0.3.0 with the saved options, which it does not read itself."""
-    os.execve(command[0], command, os.environ | supervised_options(os.environ))  # noqa: S606
-
-
 def _spawn(executable: Path, configuration: Path, state_dir: StateDir) -> int:
     """Start supervisord as an orphan, because systemd only waits for its own children."""
     with contextlib.suppress(OSError):  # supervisord reports the error
         sv.make_log_directory(state_dir)
         configuration = supervisord_files.choose_conf(state_dir.root, configuration)
     program: tuple[str, ...] = (str(executable),)
-    if executable.resolve().parent != Path(sys.executable).parent.resolve():
-        # An older plugin would pass the unit's OOM protection on to the tasks.
-        with contextlib.suppress(OSError):
-            Path("/proc/self/oom_score_adj").write_text("0")
-    elif os.environ.get("PYTHONPATH"):
+    is_own = executable.resolve().parent == Path(sys.executable).parent.resolve()
+    if is_own and os.environ.get("PYTHONPATH"):
         # Only if necessary, because this changes the process name that monitoring tools look for.
         program = python_command("supervisor.supervisord")
     command = [*program, "--nodaemon", "--configuration", str(configuration)]

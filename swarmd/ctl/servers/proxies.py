@@ -2,13 +2,12 @@
 
 from swarmd.api.protos.proxy_pb2 import GetProxyRequest
 from swarmd.ctl.client.connection import Control
-from swarmd.rpc.lists import if_supported
 
 
 async def read_errors(control: Control) -> dict[str, str]:
     """Map the hostname of each node that has a proxy to why it is down, or to "" if it runs."""
-    response = await if_supported(control.proxy.GetProxy(GetProxyRequest()))
+    response = await control.proxy.GetProxy(GetProxyRequest())
     return {
         state.hostname: state.error or ("" if state.version else "see `swarmd logs` there")
-        for state in (response.nodes if response else ())
+        for state in response.nodes
     }

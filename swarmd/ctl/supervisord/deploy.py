@@ -8,11 +8,8 @@ from typing import Final
 import click
 
 from swarmd import api
-from swarmd.api import supervisor_programs
 from swarmd.api.labels import STACK
 from swarmd.api.protos.deployments_pb2 import StartDeploymentRequest
-from swarmd.api.releases import deployments
-from swarmd.api.settings import kinds
 from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_labelled, list_stack_objects
@@ -138,13 +135,7 @@ def _prepare_gate(plan: Plan, state_dir: StateDir, *, is_new: bool) -> None:
 
 
 def _check_nodes(members: Sequence[api.Node], own_id: str) -> None:
-    managers = [node for node in members if node.role == api.NodeRole.MANAGER]
-    if outdated := kinds.unaware(deployments.OPERATION_KIND, managers):
-        names = ", ".join(map(display_name, outdated))
-        raise FailedPreconditionError(f"this needs swarmd 0.6.0 on every manager: upgrade {names}")
     for node in members:
-        if node.id == own_id and not kinds.reads(node, supervisor_programs.FEATURE):
-            raise FailedPreconditionError("this node runs an older swarmd: run `swarmd restart`")
         if node.id == own_id and node.spec.availability != api.NodeSpec.ACTIVE:
             raise FailedPreconditionError(
                 f"this node accepts no programs: run `swarmctl node activate {display_name(node)}`"

@@ -11,7 +11,7 @@ from random import SystemRandom
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, supervisor_programs, tasks
+from swarmd.api import labels, tasks
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import (
     Deployment,
@@ -21,12 +21,11 @@ from swarmd.api.protos.deployments_pb2 import (
 from swarmd.api.protos.revisions_pb2 import ListStackRevisionsRequest, RevisionNote
 from swarmd.api.releases import deployments, revisions
 from swarmd.api.replicas import failures, slots
-from swarmd.api.settings import kinds
 from swarmd.common import ids
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.objects import wrap_rpc_error
 from swarmd.ctl.client.releases import call_releases
-from swarmd.ctl.client.resolve import list_all, list_named, list_stack_objects, list_tasks
+from swarmd.ctl.client.resolve import list_named, list_stack_objects, list_tasks
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.stacks import deploy
 from swarmd.ctl.stacks.dry_run import describe_deployment
@@ -188,12 +187,7 @@ async def remove(control: Control, services: Iterable[api.Service]) -> None:
 
 
 async def drop_dependencies(control: Control, stack: str) -> None:
-    """Remove the dependencies by which 0.6.0 kept the order, once no manager needs them."""
-    managers = [
-        node for node in await list_all(control, "node") if node.role == api.NodeRole.MANAGER
-    ]
-    if kinds.unaware(supervisor_programs.FEATURE, managers):
-        return
+    """Remove the stored dependencies by which 0.6.0 kept the order."""
     for service in (await list_stack_objects(control, "service", stack)).values():
         if (spec := without_dependencies(service.spec)) != service.spec:
             await control.api.UpdateService(

@@ -26,7 +26,7 @@ def install(tmp_path):
     with (clone / "deploy/python.sh").open("a") as script:
         script.write(WITHOUT_DOWNLOADS)
 
-    def run(*arguments, version="0.3.0"):
+    def run(*arguments, version="0.9.0"):
         (clone / "swarmd/__init__.py").write_text(f'__version__ = "{version}"\n')
         environment = os.environ | {"DESTDIR": str(tmp_path)}
         subprocess.run([clone / "deploy/install", *arguments], env=environment, check=True)
@@ -35,9 +35,9 @@ def install(tmp_path):
 
 
 @pytest.mark.parametrize("local_change", ["", "; a local change\n"])
-def test_back_keeps_the_unit_commands_and_passes_saved_options(install, tmp_path, local_change):
+def test_back_keeps_the_unit_commands_and_the_settings(install, tmp_path, local_change):
     conf = tmp_path / "etc/swarmd/supervisord.conf"
-    install(version="0.2.0")
+    install(version="0.8.0")
     conf.write_text(conf.read_text() + local_change)
     install()
     upgraded = conf.read_text()
@@ -45,18 +45,28 @@ def test_back_keeps_the_unit_commands_and_passes_saved_options(install, tmp_path
     assert upgraded.endswith(local_change)
 
     install("--back")
-    assert (tmp_path / "opt/swarmd/current").resolve().name.startswith("0.2.0")
-    assert (tmp_path / "opt/swarmd/latest").resolve().name.startswith("0.3.0")
-    assert "latest/bin/swarmd unit exec /opt/swarmd/bin/swarmd run" in conf.read_text()
-    install("--back")
+    assert (tmp_path / "opt/swarmd/current").resolve().name.startswith("0.8.0")
+    assert (tmp_path / "opt/swarmd/latest").resolve().name.startswith("0.9.0")
     assert upgraded == conf.read_text()
+    install("--back")
+    assert (tmp_path / "opt/swarmd/current").resolve().name.startswith("0.9.0")
+
+
+@pytest.mark.parametrize("local_change", ["", "; a local change\n"])
+def test_upgrade_removes_the_stored_prefix_of_the_command(install, tmp_path, local_change):
+    conf = tmp_path / "etc/swarmd/supervisord.conf"
+    install(version="0.2.0")
+    plain = conf.read_text() + local_change
+    conf.write_text(plain.replace("command=", "command=/opt/swarmd/latest/bin/swarmd unit exec "))
+    install()
+    assert plain == conf.read_text()
 
 
 def test_third_installation_deletes_the_oldest_release(install, tmp_path):
-    for version in ("0.3.0", "0.3.1", "0.3.2"):
+    for version in ("0.9.0", "0.9.1", "0.9.2"):
         install(version=version)
     releases = sorted((tmp_path / "opt/swarmd/releases").iterdir())
-    assert ["0.3.1", "0.3.2"] == [release.name.partition("-")[0] for release in releases]
+    assert ["0.9.1", "0.9.2"] == [release.name.partition("-")[0] for release in releases]
     assert releases == [(tmp_path / "opt/swarmd" / n).resolve() for n in ("previous", "current")]
 
 
@@ -83,7 +93,7 @@ def test_edited_needrestart_exemption_is_kept(install, tmp_path):
     exemption = tmp_path / "etc/needrestart/conf.d/swarmd.conf"
     install()
     exemption.write_text("1;\n")
-    install(version="0.3.1")
+    install(version="0.9.1")
     assert exemption.read_text() == "1;\n"
 
 

@@ -175,32 +175,8 @@ def test_previous_release_keeps_tasks_and_saved_options(host):
     host.succeed("restart")
     assert tasks == host.wait_running(service, 1)
     host.reboot()
-    assert ("0.2.0", host.remote) == (host.report["version"], host.report["remote_addr"])
+    assert ("0.8.0", host.remote) == (host.report["version"], host.report["remote_addr"])
     host.wait_running(service, 1, exclude=tasks)
-
-
-def test_upgrade_never_sends_stopping_even_if_the_unit_accepts_it(host):
-    host.start()
-    host.succeed("stop")
-    host.go_back()
-    (host.root / "bin/systemctl").unlink()
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
-        listener.bind(f"\0{host.root}")
-        environment = host.environment | {"NOTIFY_SOCKET": f"@{host.root}"}
-        subprocess.run(
-            [host.root / "bin/supervisord", "-c", host.conf], env=environment, check=True
-        )
-        host.wait_ready()
-        service, tasks = on_failure_service(host)
-        host.use(host.latest)
-        host.configure()
-        listener.settimeout(60)
-        assert b"READY=1" in listener.recv(4096)
-        for _ in range(2):  # stops the old node, then the new one
-            host.succeed("restart")
-            while b"READY=1" not in (message := listener.recv(4096)):
-                assert b"STOPPING=1" not in message
-    assert tasks == host.wait_running(service, 1)
 
 
 def test_invalid_configuration_does_not_stop_the_node(host):

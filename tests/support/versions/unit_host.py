@@ -6,7 +6,7 @@ from swarmd.cli.supervisord import render
 from swarmd.state.state_dir import StateDir
 from tests.fakes import systemctl
 from tests.support.paths import ROOT
-from tests.support.versions.releases import UpgradableNode, check_out, install_release
+from tests.support.versions.releases import LAST_RELEASE, UpgradableNode, check_out, install_release
 
 
 class Host(UpgradableNode):
@@ -33,18 +33,15 @@ class Host(UpgradableNode):
         self.environment["PATH"] = f"{commands}:{self.environment['PATH']}"
         self.environment.pop("PYTHONPATH", None)
 
-    def configure(self, wrapper="", extra="", **variables):
+    def configure(self, extra="", **variables):
         text = render((ROOT / "supervisord.conf").read_text(), StateDir(self.state_dir), variables)
-        command = f"command={wrapper}{self.root}/current/bin/swarmd run"
+        command = f"command={self.root}/current/bin/swarmd run"
         lines = [command if line.startswith("command=") else line for line in text.splitlines()]
         self.conf.write_text("\n".join([*lines, extra]))
 
     def go_back(self):
-        previous = install_release(
-            check_out("1ac778c", self.root / "source"), self.root / "previous"
-        )
-        self.use(previous)
-        self.configure(wrapper=f"{self.latest}/bin/swarmd unit exec ")
+        source = check_out(LAST_RELEASE, self.root / "source")
+        self.use(install_release(source, self.root / "previous"))
 
     def systemctl(self, verb):
         return self._run_command([f"{self.root}/bin/systemctl", verb]).returncode

@@ -1,6 +1,5 @@
 """Node options from flags, SWARMD_* variables and the configuration file."""
 
-import json
 from pathlib import Path
 
 import click
@@ -203,15 +202,6 @@ def test_unlock_key_is_never_exported():
     parse("--unlock-key", "SWMKEY-1-AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8")
     with pytest.raises(click.UsageError, match="swarmd unlock"):
         environment(parsed[0][1])
-
-
-def test_unset_newer_options_are_not_serialized():
-    """After a downgrade, a 0.1.0 subprocess would reject them and stop the node."""
-    released = set(json.loads(parse().to_json()))
-    assert "control_group" not in released
-    assert (
-        "wheel" == NodeConfig.from_json(parse("--control-group", "wheel").to_json()).control_group
-    )
 
 
 def test_address_pool_options():

@@ -6,23 +6,20 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes
+from swarmd.api.protos.data_pb2 import ListDataRequest
+from swarmd.api.protos.deployments_pb2 import ListDeploymentsRequest
+from swarmd.api.releases import deployments
 from swarmd.api.scheduling import pairs
-from swarmd.api.settings import kinds
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name
-from swarmd.ctl.servers import downgrades
-from swarmd.ctl.servers.downgrades import parse_version
 from swarmd.ctl.servers.logins import NodeHost
 from swarmd.ctl.servers.roll.job import Job
 from swarmd.security import unlock_key
 from swarmd.state import locations
 from swarmd.system.processes.boot_ids import kernel_boot_id
+from swarmd.system.versions import is_older
 
 _MIN_SAFE_MANAGERS: Final = 3
-
-
-def is_older(version: str, other: str) -> bool:
-    return bool(version and other) and parse_version(version) < parse_version(other)
 
 
 def describe_quorum_loss(members: Iterable[api.Node]) -> str:
@@ -40,27 +37,38 @@ async def find_obstacles(
     control: Control, job: Job, targets: Sequence[tuple[api.Node, NodeHost]]
 ) -> list[str]:
     """Return why these nodes cannot be restarted or rebooted, each with its fix."""
-    found, older = list[str](), set[str]()
+    found = list[str]()
     key = (await control.ca.GetUnlockKey(api.GetUnlockKeyRequest())).unlock_key
     for node, server in targets:
-        version = job.version or server.installed
-        if is_older(version, server.running):
-            older.add(version)
         if job.reboot:
-            found += _reboot_obstacles(node, server, version)
+            found += _reboot_obstacles(node, server)
         if key and nodes.is_manager(node) and not await _has_unlock_key(server, key):
             found.append(
                 f"{display_name(node)} would come back locked: run `swarmctl cluster update"
                 " --no-autolock`, and enable it again after the roll"
             )
-    for version in sorted(older):
-        lines = await downgrades.find_obstacles(control, version)
-        found += (f"for {version}: {line}" for line in lines)
+    if any(is_older(job.version or server.installed, server.running) for _, server in targets):
+        found += await _find_unfinished(control)
     return found
 
 
-def _reboot_obstacles(node: api.Node, server: NodeHost, version: str) -> Iterator[str]:
-    name, since = display_name(node), kinds.SINCE[nodes.REBOOT_FEATURE]
+async def _find_unfinished(control: Control) -> list[str]:
+    """Name the operations whose remaining steps a leader of the previous version may not know."""
+    data = await control.data.ListData(ListDataRequest())
+    history = await control.deployments.ListDeployments(ListDeploymentsRequest())
+    moves = [
+        f"the data of {directory.replica} is moving: let the move finish"
+        for directory in data.directories
+        if directory.state == "moving"
+    ]
+    return moves + [
+        f"the {deployments.title(deployment)} is running: let it finish, or cancel it"
+        for deployment in filter(deployments.is_active, history.deployments)
+    ]
+
+
+def _reboot_obstacles(node: api.Node, server: NodeHost) -> Iterator[str]:
+    name = display_name(node)
     with contextlib.suppress(OSError):  # the client need not run Linux
         if server.boot_id == kernel_boot_id():
             yield (
@@ -71,9 +79,6 @@ def _reboot_obstacles(node: api.Node, server: NodeHost, version: str) -> Iterato
         yield f"{name} would not start swarmd at boot: run `systemctl enable swarmd` there"
     if pairs.partner_id(node):
         yield f"{name} shares its host with a Docker Engine node: finish the migration first"
-    is_supported = kinds.reads(node, nodes.REBOOT_FEATURE) and not is_older(version, since)
-    if nodes.is_manager(node) and not is_supported:
-        yield f"--reboot needs swarmd {since} on {name}: change the version in a separate roll"
 
 
 async def _has_unlock_key(server: NodeHost, key: bytes) -> bool:

@@ -9,7 +9,7 @@ from swarmd.common.clock import Clock
 from swarmd.common.concurrency import Watched, time_limit
 from swarmd.system.commands import CommandError
 from workers.agent.networks.host import NetworkHost
-from workers.agent.networks.ingress import plan, rollback, routes, virtual_ips
+from workers.agent.networks.ingress import plan, virtual_ips
 from workers.agent.networks.ingress.blocked_peers import BlockedPeers
 from workers.agent.networks.ingress.plan import Attachment, Peer
 from workers.agent.networks.ingress.virtual_ips import VirtualIP
@@ -68,14 +68,10 @@ class Balancer:
         async for _ in self._view:
             if (view := self._view.value).is_known and view.node_id in view.nodes:
                 break
-        try:
-            async with self._group:
-                for table in (self._table, self._arp_table):
-                    self._group.create_task(table.watch(self.loop.wake, self._clock))
-                await self.loop.run()
-        finally:
-            if rollback.is_pending():
-                await routes.remove_for_rollback()
+        async with self._group:
+            for table in (self._table, self._arp_table):
+                self._group.create_task(table.watch(self.loop.wake, self._clock))
+            await self.loop.run()
 
     def _has_all_bridges(self) -> bool:
         found = {key: attachment.node.address for key, attachment in self._attachments.items()}

@@ -88,12 +88,6 @@ async def _remove_virtual_ips() -> None:
     await delete_table(virtual_ips.ARP_TABLE, "bridge")
 
 
-async def remove_for_rollback() -> None:
-    """Remove the routes and tables that 0.2.0 would neither update nor delete."""
-    await _remove_virtual_ips()
-    await delete_table(ipv6_proxy.TABLE, "ip6")
-
-
 async def remove() -> None:
     """Remove everything that load balancing has added to this host."""
     await _remove_virtual_ips()

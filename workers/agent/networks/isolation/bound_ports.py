@@ -19,7 +19,6 @@ from swarmd.api.settings import options
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from workers.agent.executors.supervisor.port_allocator import PORT_RANGE
-from workers.agent.networks.ingress import rollback
 from workers.agent.networks.isolation import processes, ruleset
 from workers.agent.networks.isolation.process_table import ProcessTable
 from workers.agent.networks.overlay import desired
@@ -139,11 +138,7 @@ class BoundPorts:
 
     async def watch(self, on_modified: Callable[[], None], clock: Clock) -> None:
         """Call `on_modified` whenever another program changes the rules, until cancelled."""
-        try:
-            await self._table.watch(on_modified, clock)
-        finally:
-            if rollback.is_pending():
-                await remove()
+        await self._table.watch(on_modified, clock)
 
 
 async def remove() -> None:

@@ -10,7 +10,6 @@ from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from swarmd.system.commands import CommandError, run_async
 from workers.agent.executors.supervisor.isolation import is_isolated
-from workers.agent.networks.ingress import rollback
 from workers.agent.networks.isolation import private_tasks, ruleset
 from workers.agent.networks.isolation.forwarding import Forwarding
 from workers.agent.networks.isolation.process_table import ProcessTable
@@ -56,13 +55,9 @@ class PacketFilter:
 
     async def watch(self, on_modified: Callable[[], None], clock: Clock) -> None:
         """Call `on_modified` whenever another program changes the rules, until cancelled."""
-        try:
-            async with asyncio.TaskGroup() as group:
-                group.create_task(self._table.watch(on_modified, clock))
-                group.create_task(self._bridge_table.watch(on_modified, clock))
-        finally:
-            if rollback.is_pending():  # outdated rules would block new nodes and networks
-                await _delete_tables()
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._table.watch(on_modified, clock))
+            group.create_task(self._bridge_table.watch(on_modified, clock))
 
     async def _apply_bridge(self, policy: Policy) -> None:
         if not self._can_filter_bridges:
@@ -90,10 +85,6 @@ class PacketFilter:
 async def remove(directory: Path) -> None:
     """Restore the forwarding settings, and then remove the rules. Raises OSError."""
     await asyncio.to_thread(Forwarding(directory).restore)
-    await _delete_tables()
-
-
-async def _delete_tables() -> None:
     for family in ("inet", "bridge"):
         await delete_table(ruleset.NAME, family)
 

@@ -13,6 +13,7 @@ from swarmd.ctl.servers.roll import checks, health, plan
 from swarmd.ctl.servers.roll.job import Job
 from swarmd.ctl.servers.roll.position import Stored
 from swarmd.rpc.rolls import RESUME_SECONDS, Position
+from swarmd.system.versions import is_older
 
 
 def worker(name, state="READY", **fields):
@@ -40,7 +41,7 @@ def test_paired_node_is_not_rebooted(labels):
     node = worker("a", spec={"annotations": {"labels": labels}})
     server = NodeHost(None, "a", "another boot", "0.7.0", "0.7.0", is_unit_disabled=False)
     obstacle = "a shares its host with a Docker Engine node: finish the migration first"
-    assert list(checks._reboot_obstacles(node, server, "0.7.0")) == ([obstacle] if labels else [])
+    assert list(checks._reboot_obstacles(node, server)) == ([obstacle] if labels else [])
 
 
 def test_nodes_that_hold_a_roll():
@@ -112,7 +113,7 @@ def test_command_reveals_a_restart(command, version, restarts):
 
 def test_versions_compare_as_numbers():
     versions = ["", "0.9.0", "0.10.0", "0.10.0+git1", "1.0.0"]
-    assert [version for version in versions if checks.is_older(version, "0.10.0")] == ["0.9.0"]
+    assert [version for version in versions if is_older(version, "0.10.0")] == ["0.9.0"]
 
 
 def test_only_a_recent_roll_of_the_same_job_resumes():
