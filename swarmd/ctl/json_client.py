@@ -17,18 +17,14 @@ from swarmd.errors import (
     Status,
     SwarmError,
     UnavailableError,
-    UnimplementedError,
     UnknownNameError,
 )
 from swarmd.rpc import local_socket
+from swarmd.rpc.unsupported import missing_call_error
 
 _TIMEOUT_SECONDS: Final = 30.0
 _COMPLETION_SECONDS: Final = 2.0
 _ERRORS: Final = {Status.UNAVAILABLE: UnavailableError, Status.NOT_FOUND: UnknownNameError}
-_OUTDATED: Final = (
-    "this command needs swarmd 0.6.0 on every manager: finish the upgrade with `swarmd restart`,"
-    " or use the service and stack commands of swarmctl"
-)
 
 
 class Manager:
@@ -50,11 +46,8 @@ class Manager:
             self.close()
             if self._has_answered or line.startswith(b"{"):
                 raise UnavailableError("the connection to the manager was lost")
-            # An older manager expects a TLS handshake.
-            raise UnimplementedError(f"the manager closed the connection; {_OUTDATED}")
+            raise missing_call_error(method)  # It has expected a TLS handshake.
         self._has_answered, answer = True, json.loads(line)
-        if answer.get("status") == Status.UNIMPLEMENTED:
-            raise UnimplementedError(_OUTDATED)
         if "error" in answer:
             raise _ERRORS.get(answer["status"], SwarmError)(answer["error"])
         response: Fields = answer["response"]

@@ -25,6 +25,7 @@ from swarmd.errors import (
     UnavailableError,
     UnimplementedError,
 )
+from swarmd.rpc.unsupported import missing_call_error
 
 log = get_logger(__name__)
 
@@ -54,6 +55,8 @@ _CONNECTION_BROKEN: Final = re.compile(
 )
 # grpcio quotes the reason in a GOAWAY with the code ENHANCE_YOUR_CALM.
 _LIMIT_EXCEEDED: Final = re.compile(r"GOAWAY received; Error code: 11; Debug Text: ([^)]+)")
+# Some invalid updates, such as a change of a service's mode, are also UNIMPLEMENTED.
+_MISSING_CALL: Final = re.compile(r"unknown (?:service|method) /?(swarmd\.v1\.\S+)")
 _TRANSPORT_STATUSES: Final = (Status.UNAVAILABLE, Status.UNKNOWN, Status.INTERNAL, Status.CANCELLED)
 _OUT_OF_SEQUENCE: Final = str(OutOfSequenceError())
 _NOT_LEADER: Final = str(NotLeaderError())
@@ -84,6 +87,8 @@ def from_rpc_error(error: aio.AioRpcError) -> SwarmError:
         return NoHttp2Error()
     if status is Status.UNAVAILABLE and message == _NOT_LEADER:
         return NotLeaderError()
+    if status is Status.UNIMPLEMENTED and (call := _MISSING_CALL.fullmatch(message)):
+        return missing_call_error(call[1])
     if description := _describe_lost_connection(status, message):
         return UnavailableError(description)
     if status is Status.DEADLINE_EXCEEDED and message.lower() == "deadline exceeded":

@@ -1,11 +1,19 @@
-"""Service changes and removals with a node of 0.6.0, before an upgrade and after a downgrade."""
+"""Service changes and removals with a node of 0.8.0, before an upgrade and after a downgrade."""
+
+import asyncio
 
 import pytest
 
+from swarmd import api
+from swarmd.common.clock import SystemClock
+from swarmd.security import data_key
+from swarmd.state.state_dir import StateDir
+from swarmd.store import SqliteBackend, Store
 from tests.integration.outcomes.shop import Shop
+from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
 from tests.support.versions.releases import (
-    RELEASES,
+    LAST_RELEASE,
     UpgradableNode,
     check_out,
     install_release,
@@ -15,7 +23,7 @@ from tests.support.versions.releases import (
 
 @pytest.mark.timeout(400)
 def test_commands_work_with_the_manager_and_the_data_of_either_release(tmp_path):
-    old = install_release(check_out(RELEASES["0.6.0"], tmp_path / "source"), tmp_path / "old")
+    old = install_release(check_out(LAST_RELEASE, tmp_path / "source"), tmp_path / "old")
     new = install_release(ROOT, tmp_path / "new")
     with UpgradableNode("--engine-addr=supervisor://") as node:
         node.use(old)
@@ -37,3 +45,65 @@ def test_commands_work_with_the_manager_and_the_data_of_either_release(tmp_path)
             switch_release(node, following)
         assert 3 == len(node.ctl("deployment", "ls", "--quiet").stdout.split())
         assert 0 == node.ctl("rm", "shop").returncode
+
+
+@pytest.fixture
+def old_shop(tmp_path):
+    with UpgradableNode("--engine-addr=supervisor://") as node:
+        node.use(install_release(check_out(LAST_RELEASE, tmp_path / "source"), tmp_path / "old"))
+        node.start()
+        yield Shop(node)
+
+
+def restart_with(node, change):
+    """Change the store while the node is stopped."""
+    state_dir = StateDir(node.state_dir)
+    cipher = data_key.ensure_data_keys(state_dir.node_key).make_cipher(state_dir.node_key)
+
+    async def write():
+        async with Store(SqliteBackend(state_dir.store, cipher), SystemClock()) as store:
+            await store.update(change)
+
+    assert 0 == node.swarmd("stop").returncode
+    asyncio.run(write())
+    node.start()
+
+
+@pytest.mark.timeout(240)
+def test_change_of_an_imported_service_is_made_but_not_awaited(old_shop):
+    spec = {
+        "annotations": {"name": "imported"},
+        "task": {"container": {"image": "host", "args": ["sleep", "1d"]}},
+        "replicated": {"replicas": 1},
+    }
+    service = api.Service(id="i" * 25, spec=spec)
+    restart_with(old_shop.node, lambda tx: tx.services.create(service))
+
+    assert "the change was made but not awaited" in old_shop.run("service scale imported=2")
+    old_shop.node.wait_running(service.id, 2)
+
+
+@pytest.mark.timeout(240)
+def test_commands_while_a_manager_joins(old_shop):
+    shop, role = old_shop, api.NodeRole.MANAGER
+    joining = api.Node(id="j" * 25, role=role, spec={"desired_role": role})
+    shop.run("service create --name bot --env RELEASE=1 host sleep 1d")
+    shop.run("service update --env-add RELEASE=2 bot")
+    restart_with(shop.node, lambda tx: tx.nodes.create(joining))
+
+    shop.write(release=2)
+    for line in ("deploy", "rollback shop", "rm shop", "stack stop shop", "service stop shop_web"):
+        output = " ".join(shop.run(line, 1).split())
+        assert "no service was changed" in output, line
+        assert "try again" in output, line
+    assert [1, 1] == shop.releases()
+
+    output = shop.run("rollback bot")
+    assert "the change was made but not awaited" in output
+    assert "Rolled back" not in output
+    assert "not awaited" in shop.run("service scale shop_web=3")
+    wait(lambda: shop.releases() == [1, 1, 1], "the third replica")
+
+    restart_with(shop.node, lambda tx: tx.nodes.delete(joining.id))
+    shop.run("deploy")
+    assert {2} == set(shop.releases())

@@ -3,6 +3,8 @@
 import json
 import os
 import signal
+import subprocess
+import sys
 import time
 from collections.abc import Iterator
 
@@ -59,6 +61,29 @@ def service(docker: DockerHost, worker: NetNode) -> Iterator[str]:
     yield "web"
     docker.docker("service", "rm", "web")
     wait(lambda: not worker.task_processes(), "the tasks to exit")
+
+
+def test_swarmctl_fails_before_it_changes_anything(docker, service, tmp_path):
+    (tmp_path / "compose.yml").write_text("services: {app: {image: host, command: sleep 1d}}")
+    socket = docker.root / "exec/swarm/control.sock"
+
+    def read_objects():
+        spec = docker.docker("service", "inspect", "--format={{json .Spec}}", service)
+        return spec, docker.docker("service", "ls", "--quiet")
+
+    before = read_objects()
+    for line in (
+        "service create --name other host sleep 1d",
+        "service scale web=3",
+        "service rm web",
+        f"stack deploy -c {tmp_path}/compose.yml shop",
+        "stop web",
+    ):
+        command = [sys.executable, "-m", "swarmd.ctl", f"--socket={socket}", *line.split()]
+        result = subprocess.run(command, capture_output=True, text=True, check=False)
+        assert 1 == result.returncode, line
+        assert "if it runs Docker Engine, use `docker` instead" in result.stderr, line
+    assert before == read_objects()
 
 
 def test_docker_lists_worker_as_ready(docker, worker):

@@ -9,12 +9,11 @@ from grpc import StatusCode, aio
 from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.api.protos.logbroker_pb2_grpc import LogsStub
-from swarmd.api.protos.maintenance_pb2_grpc import MaintenanceStub
 from swarmd.api.protos.pages_pb2_grpc import PagesStub
 from swarmd.api.protos.watch_pb2_grpc import WatchStub
 from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.errors import InvalidArgumentError, NotFoundError
-from swarmd.rpc import origin, service_restarts
+from swarmd.rpc import origin
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.rpc.lists import KINDS, call_with_retry, read_list
 
@@ -48,12 +47,6 @@ class Cluster:
             await self.call("ListClusters", api.ListClustersRequest())
             return await send(request, origin.encode(self._author, self._client))
         return await call_with_retry(send, request)
-
-    async def replace_tasks(self, old_tasks: Sequence[api.Task]) -> None:
-        """Restart these tasks without updating their service."""
-        stub: Any = MaintenanceStub(self.channel)
-        for request in service_restarts.requests(old_tasks):
-            await self.change(stub.ReplaceTasks, request)
 
     async def change(self, method: Any, request: Any) -> Any:
         """Call a method of another stub, in the name of this client."""

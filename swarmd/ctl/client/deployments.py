@@ -1,4 +1,4 @@
-"""Call the Deployments API, which managers have since release 0.4.0."""
+"""Call the Deployments API."""
 
 import asyncio
 import time
@@ -22,10 +22,10 @@ from swarmd.errors import (
     FailedPreconditionError,
     InvalidArgumentError,
     NotFoundError,
-    UnimplementedError,
 )
 from swarmd.rpc.limits import MAX_DEPLOYMENT_BYTES
-from swarmd.rpc.lists import get_status_name, if_supported
+from swarmd.rpc.lists import get_status_name
+from swarmd.rpc.unsupported import joining_error
 
 Operation = (
     messages.StartOperationRequest | messages.AwaitChangesRequest | messages.StartRemovalRequest
@@ -35,23 +35,10 @@ _ID_LENGTH: Final = 25
 _POLL_SECONDS: Final = 0.5
 
 
-class UnsupportedError(UnimplementedError):
-    """The managers cannot run this deployment, so the client has to."""
-
-
 async def list_deployments(control: Control, stack: str = "") -> list[Deployment]:
-    """List deployments, oldest first. Raise UnsupportedError if a manager is too old."""
-    problem = "stored deployments need swarmd 0.4.0 on every manager"
-    try:
-        request = messages.ListDeploymentsRequest(stack=stack)
-        response = await control.deployments.ListDeployments(request)
-    except aio.AioRpcError as error:
-        if get_status_name(error) != "UNIMPLEMENTED":
-            raise
-        raise UnsupportedError(f"{problem}: upgrade the managers") from error
-    if response.unsupported:
-        raise UnsupportedError(f"{problem}: {response.unsupported}")
-    return list(response.deployments)
+    """List deployments, oldest first."""
+    request = messages.ListDeploymentsRequest(stack=stack)
+    return list((await control.deployments.ListDeployments(request)).deployments)
 
 
 async def resolve_deployment(control: Control, name_or_id: str) -> Deployment:
@@ -99,13 +86,25 @@ async def call(control: Control, method: str, request: Any) -> Any:
 
 async def start_operation(
     control: Control, request: Operation, timeout_seconds: float | None
-) -> Deployment | None:
-    """Start an operation on the leader. Return None if `ctl.swarmkit` has to stand in for it."""
+) -> Deployment:
+    """Start an operation on the leader."""
     request.id = ids.new_id(SystemRandom())
     request.timeout_seconds = min(timeout_seconds or 0, NO_LIMIT_SECONDS)
     method = request.DESCRIPTOR.name.removesuffix("Request")
-    response = await if_supported(call(control, method, request))
-    return None if response is None else response.deployment
+    deployment: Deployment = (await _start(control, method, request)).deployment
+    return deployment
+
+
+async def _start(control: Control, method: str, request: Any) -> Any:
+    try:
+        return await call(control, method, request)
+    except aio.AioRpcError as error:
+        is_refusal = get_status_name(error) in ("UNIMPLEMENTED", "FAILED_PRECONDITION")
+        if is_refusal and method != "AwaitChanges":
+            listed = await control.deployments.ListDeployments(messages.ListDeploymentsRequest())
+            if listed.unsupported:
+                raise joining_error() from error
+        raise
 
 
 class Starter:
@@ -125,7 +124,11 @@ class Starter:
         request.id = ids.new_id(SystemRandom())
         needs_specs = True
         while True:
-            earlier = await list_deployments(self._control, request.subject)
+            query = messages.ListDeploymentsRequest(stack=request.subject)
+            listed = await self._control.deployments.ListDeployments(query)
+            if listed.unsupported:  # checked here too, so that `prepare` creates nothing
+                raise joining_error()
+            earlier = listed.deployments
             if prepare is not None and needs_specs:
                 if earlier and deployments.is_active(earlier[-1]):
                     await self._wait_for(earlier[-1], request)
@@ -138,7 +141,7 @@ class Starter:
                     f" {MAX_DEPLOYMENT_BYTES >> 20} MiB: move large values to configs, or split"
                     " the stack"
                 )
-            response = await call(self._control, "StartDeployment", request)
+            response = await _start(self._control, "StartDeployment", request)
             if response.HasField("deployment"):
                 deployment: Deployment = response.deployment
                 return deployment

@@ -23,14 +23,6 @@ class ConflictError(SwarmError):
     """A simultaneous deployment may have created or changed the same object."""
 
 
-async def remove(control: Control, kind: str, obj: Any, report: Reporter) -> None:
-    """Report and remove an object. Raise SwarmError on failure."""
-    name = obj.spec.annotations.name
-    report(f"Removing {kind} {name}")
-    with wrap_rpc_error("remove", kind, name):
-        await call_for_kind(control, "Remove", kind, **{f"{kind}_id": obj.id})
-
-
 async def call_for_kind(control: Control, verb: str, kind: str, **fields: Any) -> Any:
     type_name = kind.capitalize()
     request = getattr(api, f"{verb}{type_name}Request")(**fields)

@@ -8,7 +8,7 @@ from swarmd.api import nodes, tasks
 from swarmd.api.labels import ONE_OFF, STACK
 from swarmd.ctl.client.connection import Control
 from swarmd.errors import InvalidArgumentError, NotFoundError
-from swarmd.rpc.lists import KINDS, get_status_name, read_list
+from swarmd.rpc.lists import read_list
 
 SELF: Final = "self"
 
@@ -22,7 +22,7 @@ async def resolve(control: Control, kind: str, name_or_id: str) -> Any:
         raise InvalidArgumentError(f"a {kind} name or ID is required")
     if kind == "node" and name_or_id == SELF:
         name_or_id = await local_node_id(control)
-    by_prefix = await _list(control, kind, id_prefixes=[name_or_id])
+    by_prefix = await list_all(control, kind, id_prefixes=[name_or_id])
     exact = [obj for obj in by_prefix if obj.id == name_or_id]
     named = [] if exact else await _find_by_name(control, kind, name_or_id)
     for matches in (exact, named, by_prefix):
@@ -35,7 +35,7 @@ async def resolve(control: Control, kind: str, name_or_id: str) -> Any:
 
 async def list_all(control: Control, kind: str, **filters: Any) -> list[Any]:
     """List all objects of a kind that match the filters of its List call."""
-    return await _list(control, kind, **filters)
+    return await read_list(control.pages, kind, filters)
 
 
 async def local_node_id(control: Control) -> str:
@@ -50,12 +50,12 @@ async def list_tasks(
 ) -> list[api.Task]:
     """List tasks, filtered by service or node."""
     filters = {"service_ids": service_ids, "node_ids": node_ids}
-    return await _list(control, "task", **{name: ids for name, ids in filters.items() if ids})
+    return await list_all(control, "task", **{name: ids for name, ids in filters.items() if ids})
 
 
 async def list_labelled(control: Control, kind: str, labels: Mapping[str, str]) -> list[Any]:
     """List the objects that have all of the labels. An empty value matches any value."""
-    return await _list(control, kind, labels=labels)
+    return await list_all(control, kind, labels=labels)
 
 
 async def list_stack_objects(control: Control, kind: str, stack: str) -> dict[str, Any]:
@@ -67,29 +67,17 @@ async def list_stack_objects(control: Control, kind: str, stack: str) -> dict[st
 async def list_named(control: Control, kind: str, names: Iterable[str]) -> dict[str, Any]:
     """Fetch objects by name, omitting those that do not exist."""
     requested = set(names)
-    matches = await _list(control, kind, names=sorted(requested)) if requested else []
+    matches = await list_all(control, kind, names=sorted(requested)) if requested else []
     return {display_name(obj): obj for obj in matches if display_name(obj) in requested}
 
 
 async def _find_by_name(control: Control, kind: str, name: str) -> list[Any]:
-    matches = [obj for obj in await _list(control, kind, names=[name]) if display_name(obj)]
+    matches = [obj for obj in await list_all(control, kind, names=[name]) if display_name(obj)]
     if kind == "task":  # the API cannot filter by task names such as web.1
-        matches = [task for task in await _list(control, kind) if display_name(task) == name]
+        matches = [task for task in await list_all(control, kind) if display_name(task) == name]
         live = [task for task in matches if task.desired_state <= api.TaskState.RUNNING]
         return live or sorted(matches, key=tasks.created)[-1:]
     return [obj for obj in matches if display_name(obj).lower() == name.lower()]
-
-
-async def _list(control: Control, kind: str, **filters: Any) -> list[Any]:
-    """Fetch a paginated list, falling back to a single request for SwarmKit managers."""
-    try:
-        return await read_list(control.pages, kind, filters)
-    except Exception as error:
-        if get_status_name(error) != "UNIMPLEMENTED":
-            raise
-    request_type, field = KINDS[kind]
-    request = request_type(filters=filters) if filters else request_type()
-    return list(getattr(await getattr(control.api, f"List{field.capitalize()}")(request), field))
 
 
 def describe_ambiguity(kind: str, name_or_id: str, matches: Sequence[Any]) -> str:
@@ -143,6 +131,8 @@ class NameCache:
     async def objects(self, kind: str) -> dict[str, Any]:
         """Return the objects by ID, or none with --no-resolve."""
         if kind not in self._cache:
-            listed = [] if self._control.settings.no_resolve else await _list(self._control, kind)
+            listed = (
+                [] if self._control.settings.no_resolve else await list_all(self._control, kind)
+            )
             self._cache[kind] = {obj.id: obj for obj in listed}
         return self._cache[kind]

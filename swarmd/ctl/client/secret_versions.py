@@ -1,4 +1,4 @@
-"""Find and create versions of secrets and configs, and update the services that use them."""
+"""Find and create versions of secrets and configs."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -8,12 +8,10 @@ from swarmd.api.labels import VERSION_OF
 from swarmd.api.releases.payload_versions import (
     base_name,
     next_version,
-    update_references,
     version_number,
 )
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_labelled, list_named, resolve
-from swarmd.ctl.client.updating import update_service
 from swarmd.errors import AlreadyExistsError, InvalidArgumentError, NotFoundError
 
 
@@ -66,18 +64,3 @@ async def create_next(control: Control, kind: str, spec: Any, latest: Any) -> An
         spec=next_version(spec, latest, existing_names)
     )
     return getattr(await getattr(control.api, f"Create{type_name}")(request), kind)
-
-
-async def update_services(control: Control, kind: str, latest: Any) -> dict[str, str]:
-    """Update the services that use an older version, and return their names by ID."""
-    version_ids = [
-        obj.id for obj in await list_all(control, kind) if base_name(obj) == base_name(latest)
-    ]
-    updated = {}
-    for service in await list_all(control, "service"):
-        spec = api.ServiceSpec()
-        spec.CopyFrom(service.spec)
-        if update_references(spec, kind, version_ids, latest):
-            await update_service(control, service, api.UpdateServiceRequest(spec=spec))
-            updated[service.id] = spec.annotations.name
-    return updated

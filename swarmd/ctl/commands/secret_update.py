@@ -14,7 +14,6 @@ from swarmd.ctl.commands.secret import read_data
 from swarmd.ctl.completion import complete_names
 from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options, deployment_options
-from swarmd.ctl.swarmkit.converge import converge
 
 
 def _build_command(kind: str, action: Deployment.Action.ValueType) -> click.Command:
@@ -34,20 +33,8 @@ def _build_command(kind: str, action: Deployment.Action.ValueType) -> click.Comm
                 f"cannot update {name}: its data comes from the driver {latest.spec.driver.name}"
             )
         data = read_data(kind, source or sys.stdin.buffer)
-
-        async def update_from_client() -> int:
-            latest.spec.data = data
-            created = await secret_versions.create_next(control, kind, latest.spec, latest)
-            click.echo(created.id)
-            updated = await secret_versions.update_services(control, kind, created)
-            users = ", ".join(updated.values()) or "no service yet"
-            click.echo(f"{created.spec.annotations.name} is used by {users}", err=True)
-            if options.detach:
-                return 0
-            return await converge(control, updated, options.timeout_seconds, quiet=options.quiet)
-
         request = StartDeploymentRequest(action=action, subject=base_name(latest), data=data)
-        return await run_deployment(control, request, options, update_from_client)
+        return await run_deployment(control, request, options)
 
     return update
 

@@ -72,6 +72,8 @@ async def rollback(
         await _require_earlier_release(control, match.services[0])
     target, changes = await roll_back_service(control, match.services[0], revision)
     status = await wait_for(control, changes, Options(timeout_seconds=timeout_seconds))
+    if status is None:
+        return 0
     if not target:
         echo_wrapped(f"Nothing to roll back: {match.name} is unchanged", err=bool(status))
         return status

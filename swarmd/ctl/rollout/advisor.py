@@ -14,7 +14,7 @@ from swarmd.ctl.rollout.advice import explain_wait, list_node_problems
 from swarmd.ctl.rollout.progress import ProgressDisplay
 from swarmd.ctl.rollout.separations import list_separations
 
-BLOCKED_ADVICE_SECONDS: Final = 5.0
+_BLOCKED_ADVICE_SECONDS: Final = 5.0
 """Time to wait before explaining a delay, if tasks report errors."""
 _SLOW_ADVICE_SECONDS: Final = 30.0
 """Time to wait before explaining a delay, if there are no errors."""
@@ -38,16 +38,14 @@ class Advisor:
     _advised_at: float = 0.0
     _reasons: dict[str, float] = field(default_factory=dict)  # when each reason first appeared
 
-    async def advise(self, service: api.Service, progress: Progress) -> float:
-        """Explain the delay if it has lasted long enough. Return the time until the next check."""
-        interval = BLOCKED_ADVICE_SECONDS if progress.reasons else _SLOW_ADVICE_SECONDS
+    async def advise(self, service: api.Service, progress: Progress) -> None:
+        """Explain the delay if it has lasted long enough."""
+        interval = _BLOCKED_ADVICE_SECONDS if progress.reasons else _SLOW_ADVICE_SECONDS
         now = time.monotonic()
         self._reasons = {reason: self._reasons.get(reason, now) for reason in progress.reasons}
         remaining = max(self._started_at, self._advised_at) + interval - now
         if self._reasons:  # a healthy start also waits briefly, for its network for example
             remaining = max(remaining, min(self._reasons.values()) + _TRANSIENT_SECONDS - now)
-        if remaining > 0:
-            return remaining
-        self.display.advise(service, await explain_wait(self.control, service, progress))
-        self._advised_at = time.monotonic()
-        return interval
+        if remaining <= 0:
+            self.display.advise(service, await explain_wait(self.control, service, progress))
+            self._advised_at = time.monotonic()

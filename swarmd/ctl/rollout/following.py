@@ -19,14 +19,11 @@ from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.deployments import (
     NO_LIMIT_SECONDS,
     Starter,
-    UnsupportedError,
     call,
     start_operation,
 )
 from swarmd.ctl.client.reconnection import optional
 from swarmd.ctl.client.resolve import list_named
-from swarmd.ctl.command_line.warning import warn
-from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout import reporting as output
 from swarmd.ctl.rollout import unmanaged_code
 from swarmd.ctl.rollout.advice import fetch_log_tail
@@ -43,19 +40,12 @@ async def run_deployment(
     control: Control,
     request: StartDeploymentRequest,
     options: Options,
-    fallback: Callable[[], Awaitable[int]],
     prepare: Callable[[StartDeploymentRequest], Awaitable[None]] | None = None,
 ) -> int:
-    """Start and follow a deployment, or run `fallback` if the managers cannot store it."""
+    """Start and follow a deployment, and return the command's exit status."""
     request.detached = options.detach
     request.timeout_seconds = min(options.timeout_seconds or 0, NO_LIMIT_SECONDS)
-    try:
-        deployment = await Starter(control, options.lock_timeout).start(request, prepare)
-    except UnsupportedError as error:
-        if options.is_json:
-            raise UnsupportedError(f"cannot use --format json: {error}") from error
-        warn(printable(f"this command takes no lock and must not be interrupted: {error}"))
-        return await fallback()
+    deployment = await Starter(control, options.lock_timeout).start(request, prepare)
     return await follow(control, deployment, options)
 
 
@@ -63,12 +53,10 @@ async def run_operation(
     control: Control,
     request: messages.StartOperationRequest,
     options: Options,
-    fallback: Callable[[], Awaitable[int]],
     on_start: Callable[[], None] = lambda: None,
 ) -> int:
-    """Stop, start or restart services on the manager, or run `fallback` if one is too old."""
-    if (operation := await start_operation(control, request, options.timeout_seconds)) is None:
-        return await fallback()
+    """Stop, start or restart services on the manager, and return the exit status."""
+    operation = await start_operation(control, request, options.timeout_seconds)
     on_start()
     return await follow(control, operation, options)
 

@@ -57,9 +57,9 @@ async def follow(control: Control, operation: Deployment, options: Options, done
     if result := _describe_run(operation, changed):
         _print([result])
         return 0 if has_succeeded else 1
-    await show_notes(control, changed)
+    await _show_notes(control, changed)
     if has_succeeded:
-        show_success("" if options.quiet else done, results.values())
+        _show_success("" if options.quiet else done, results.values())
     else:
         await _show_failures(control, operation, results)
     return 0 if has_succeeded else 1
@@ -74,7 +74,7 @@ def _describe_run(operation: Deployment, changed: list[api.Service]) -> str:
     return ""
 
 
-async def show_notes(control: Control, changed: list[api.Service]) -> None:
+async def _show_notes(control: Control, changed: list[api.Service]) -> None:
     """Print what the user should know about the services, whatever the outcome."""
     for service in changed:
         if runs.has_schedule(service):
@@ -88,7 +88,7 @@ async def show_notes(control: Control, changed: list[api.Service]) -> None:
     await warn_of_node_problems(control, [service.id for service in changed])
 
 
-def show_success(verb: str, results: Iterable[Result]) -> None:
+def _show_success(verb: str, results: Iterable[Result]) -> None:
     """Print a line such as "Updated web: 2 of 2 running" for each service, on a terminal."""
     for service, progress in results if verb and sys.stderr.isatty() else ():
         counts = f": {summarize(service, progress)}" if progress.desired else ""

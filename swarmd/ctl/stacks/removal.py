@@ -7,7 +7,6 @@ from typing import Any, Final
 import click
 
 from swarmd import api
-from swarmd.api.program_names import name_of
 from swarmd.api.protos.deployments_pb2 import Deployment, StartRemovalRequest
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.deployments import start_operation
@@ -34,8 +33,7 @@ async def remove(
     request = StartRemovalRequest(
         stacks=stacks, service_ids=[service.id for service in services], detached=options.detach
     )
-    if (removal := await start_operation(control, request, options.timeout_seconds)) is None:
-        return await _remove_from_client(control, stacks, services, options)
+    removal = await start_operation(control, request, options.timeout_seconds)
     try:
         response = await following.wait(control, removal, Log(options).update, quiet=options.detach)
     except asyncio.CancelledError:  # Ctrl+C stops the client only
@@ -44,17 +42,3 @@ async def remove(
     if response.deployment.ending:
         click.echo(printable(response.deployment.cause), err=True)
     return 0 if response.deployment.state == Deployment.SUCCEEDED else 1
-
-
-async def _remove_from_client(
-    control: Control, stacks: Sequence[str], services: Sequence[api.Service], options: Options
-) -> int:
-    from swarmd.ctl.swarmkit import older_removals  # noqa: PLC0415 - deferred for startup time
-
-    objects = {"service": {name_of(service): service for service in services}}
-    for stack in stacks:
-        for kind, by_name in (await list_stack(control, stack)).items():
-            objects.setdefault(kind, {}).update(by_name)
-    return await older_removals.remove_objects(
-        control, objects, options.report, options.timeout_seconds, detach=options.detach
-    )

@@ -61,14 +61,7 @@ async def run(
         request.specs.extend(specs.values())
         await _print_deploy_warnings(control, desired, members)
 
-    async def deploy_from_client() -> int:
-        from swarmd.ctl.swarmkit import older_stacks  # noqa: PLC0415
-
-        if not request.specs:
-            await add_specs(request)
-        return await older_stacks.deploy(control, request, options)
-
-    status = await run_deployment(control, request, options, deploy_from_client, add_specs)
+    status = await run_deployment(control, request, options, add_specs)
     if not (status or options.detach):
         if not options.quiet:
             await _show_unpublished_ports(control, desired, changed)

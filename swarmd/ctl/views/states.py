@@ -2,12 +2,10 @@
 
 import time
 from collections.abc import Iterable
-from functools import partial
 
 from swarmd.api.display.words import counted
 from swarmd.api.protos.states_pb2 import ListStatesRequest, ServiceState
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.resolve import list_all
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.rpc.states import read_states
 
@@ -19,7 +17,7 @@ async def get_states(
     request = ListStatesRequest(service_ids=set(service_ids) - {""}, max_replicas=max_replicas)
     if not request.service_ids:
         return []
-    states = await read_states(control.channel, partial(list_all, control), request)
+    states = await read_states(control.channel, request)
     return sorted(states, key=lambda state: state.name)
 
 

@@ -236,7 +236,7 @@ class Feed:
             dirty, self._dirty = self._dirty, set()
             self._replace_views("usage", self.usage.latest)
             request = ListStatesRequest(service_ids=dirty & self._objects["service"].keys())
-            states = await read_states(channel, self._list, request) if request.service_ids else []
+            states = await read_states(channel, request) if request.service_ids else []
             self._rebuild_views(dirty, {state.service_id: state for state in states})
             if published != self._serial:
                 published = self._serial

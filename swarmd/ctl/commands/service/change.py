@@ -74,13 +74,14 @@ from swarmd.rpc import rollbacks
 @with_control
 async def create(
     control: Control, *, detach: bool, quiet: bool, timeout_seconds: float | None, **flags: Any
-) -> int:
+) -> int | None:
     """Create a service and wait for its tasks to start
 
     Use `host` as the image to run COMMAND as a host process instead of in a container.
     """
     spec = new_spec(flags)
     check_command(spec)
+    await list_all(control, "cluster")  # fails with Docker's manager, which cannot await the change
     _print_warnings(await host_hints.suggest(control, spec))
     await resolve_references(control, spec, flags)
     if not (flags["no_resolve_image"] or is_pinning_disabled()):
@@ -94,7 +95,7 @@ async def create(
         await warn_about_placement_and_ports(control, response.service.spec)
     change = Change(service=response.service, kind=Deployment.CREATE)
     status = await wait_for(control, [change], Options(detach, quiet, timeout_seconds), "Created")
-    if not (status or detach):
+    if status == 0 and not detach:
         await show_urls(control, [spec], timeout_seconds, quiet=quiet)
     return status
 
@@ -199,7 +200,7 @@ async def update(
     quiet: bool,
     timeout_seconds: float | None,
     **flags: Any,
-) -> int:
+) -> int | None:
     """Update a service
 
     Settings that you do not specify keep their current values. List flags such as --env, --label
@@ -218,7 +219,7 @@ async def update(
         click.echo(f"{name} is stopped: the update applies when you start it", err=True)
         return 0
     status = await wait_for(control, changes, Options(detach, quiet, timeout_seconds), done)
-    if not (status or detach):
+    if status == 0 and not detach:
         specs = [change.service.spec for change in changes]
         await show_urls(control, specs, timeout_seconds, quiet=quiet)
     return status
@@ -346,7 +347,7 @@ async def rollback(
     detach: bool,
     quiet: bool,
     timeout_seconds: float | None,
-) -> int:
+) -> int | None:
     """Roll back a service to the last revision that did not fail"""
     service = await resolve(control, "service", service_name)
     target, changes = await roll_back_service(control, service, revision)

@@ -154,7 +154,7 @@ async def promote(
     detach: bool,
     quiet: bool,
     timeout_seconds: float | None,
-) -> int:
+) -> int | None:
     """Continue a canary update with the remaining replicas"""
     service = await resolve(control, "service", service_name)
     request = messages.PromoteCanaryRequest(service_id=service.id, force=force)

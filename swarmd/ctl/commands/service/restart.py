@@ -16,7 +16,6 @@ from swarmd.ctl.commands.service.flags.definitions import wait_options
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.rollout.following import run_operation
 from swarmd.ctl.rollout.options import Options
-from swarmd.ctl.swarmkit import older_services
 from swarmd.errors import FailedPreconditionError
 
 all_at_once_option: Final = click.option(
@@ -81,25 +80,13 @@ async def restart_all(
 ) -> int:
     """Restart services and single replicas. `announce` prints the command's standard output."""
 
-    async def restart_from_client() -> int:
-        announce()
-        return await older_services.restart_all(
-            control,
-            whole,
-            old_tasks,
-            options.timeout_seconds,
-            all_at_once=all_at_once,
-            detach=options.detach,
-            quiet=options.quiet,
-        )
-
     request = StartOperationRequest(
         action=Deployment.RESTART,
         service_ids=[service.id for service in whole],
         task_ids=[task.id for task in old_tasks],
         all_at_once=all_at_once,
     )
-    return await run_operation(control, request, options, restart_from_client, announce)
+    return await run_operation(control, request, options, announce)
 
 
 async def _current_task(control: Control, replica: replicas.Selection) -> api.Task:

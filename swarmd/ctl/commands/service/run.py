@@ -32,7 +32,7 @@ from swarmd.errors import FailedPreconditionError
 @with_control
 async def run(
     control: Control, service_name: str, *, detach: bool, quiet: bool, timeout_seconds: float | None
-) -> int:
+) -> int | None:
     """Run a job now and wait for it to finish
 
     The job's schedule, if any, is not affected.

@@ -1,7 +1,5 @@
 """The `swarmctl service stop` and `start` commands."""
 
-from functools import partial
-
 import click
 
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
@@ -12,7 +10,6 @@ from swarmd.ctl.commands.service.flags.definitions import wait_options
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.rollout.following import run_operation
 from swarmd.ctl.rollout.options import Options
-from swarmd.ctl.swarmkit import older_services
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl service stop web worker")
@@ -34,10 +31,7 @@ async def stop(
     """
     selected = [await resolve(control, "service", name) for name in names]
     request = StartOperationRequest(action=Deployment.STOP, service_ids=[s.id for s in selected])
-    fallback = partial(
-        older_services.stop_all, control, selected, timeout_seconds, detach=detach, quiet=quiet
-    )
-    return await run_operation(control, request, Options(detach, quiet, timeout_seconds), fallback)
+    return await run_operation(control, request, Options(detach, quiet, timeout_seconds))
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl service start web worker")
@@ -59,13 +53,4 @@ async def start(
     """
     selected = [await resolve(control, "service", name) for name in names]
     request = StartOperationRequest(action=Deployment.START, service_ids=[s.id for s in selected])
-    fallback = partial(
-        older_services.start_all,
-        control,
-        selected,
-        timeout_seconds,
-        detach=detach,
-        quiet=quiet,
-        is_named=True,
-    )
-    return await run_operation(control, request, Options(detach, quiet, timeout_seconds), fallback)
+    return await run_operation(control, request, Options(detach, quiet, timeout_seconds))

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Sequence
+from typing import Final
 
 import click
 
@@ -9,26 +10,37 @@ from swarmd.api.program_names import name_of
 from swarmd.api.protos.deployments_pb2 import AwaitChangesRequest
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.deployments import start_operation
+from swarmd.ctl.command_line.warning import warn
+from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout import service_changes
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.service_changes import Change
 from swarmd.errors import ExitStatus
+from swarmd.rpc.lists import if_supported
+
+_NOT_AWAITED: Final = (
+    "the change was made but not awaited: a leader of swarmd 0.8.0 cannot follow it while a manager"
+    " joins, or if the service has no revision yet"
+)
 
 
 async def wait_for(
     control: Control, changes: Sequence[Change], options: Options, done: str = ""
-) -> int:
-    """Return the exit status. `done`, such as "Updated", begins the line that reports a success."""
+) -> int | None:
+    """Return the exit status, or None if the leader refuses to await the changes.
+
+    `done`, such as "Updated", begins the line that reports a success.
+    """
     if options.detach or not changes:
         return 0
     request = AwaitChangesRequest(changes=changes)
+    names = " ".join(name_of(change.service) for change in changes)
     try:
-        if operation := await start_operation(control, request, options.timeout_seconds):
-            return await service_changes.follow(control, operation, options, done)
-        from swarmd.ctl.swarmkit import older_changes  # noqa: PLC0415 - deferred for startup time
-
-        return await older_changes.wait_for(control, changes, options, done)
+        operation = await if_supported(start_operation(control, request, options.timeout_seconds))
+        if operation is None:
+            warn(printable(f"{_NOT_AWAITED}; check the result with `swarmctl status {names}`"))
+            return None
+        return await service_changes.follow(control, operation, options, done)
     except asyncio.CancelledError:  # Ctrl+C stops the client only
-        names = " ".join(name_of(change.service) for change in changes)
         click.echo(f"Continuing in the background; see swarmctl service ps {names}", err=True)
         return ExitStatus.INTERRUPTED

@@ -9,7 +9,7 @@ from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.releases import deployments
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.deployments import UnsupportedError, list_deployments
+from swarmd.ctl.client.deployments import list_deployments
 from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.command_line.warning import warn
@@ -19,7 +19,6 @@ from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options, deployment_options
 from swarmd.ctl.stacks import attempts
-from swarmd.ctl.swarmkit import older_stacks
 
 _SCRIPT_SECONDS: Final = 300.0
 
@@ -83,24 +82,16 @@ async def roll_back_stack(control: Control, name: str, revision: int, options: O
         if follows_failure:
             request.revision = await _revision_to_keep(control, name)
 
-    async def from_client() -> int:
-        await choose(request)
-        return await older_stacks.roll_back(control, name, request.revision, options)
-
     if revision:
         attempts.forget(control.settings, name)
-    return await run_deployment(control, request, options, from_client, choose)
+    return await run_deployment(control, request, options, choose)
 
 
 async def _follows_failure(control: Control, name: str) -> bool:
     """Return whether a deployment has failed that will not be the last one that the leader saw."""
     if await attempts.is_unreported(control, name):
         return True
-    try:
-        recent = (await list_deployments(control, name))[-2:]
-    except UnsupportedError:
-        return False
-    return _has_overtaken(recent)
+    return _has_overtaken((await list_deployments(control, name))[-2:])
 
 
 def _has_overtaken(recent: list[Deployment]) -> bool:

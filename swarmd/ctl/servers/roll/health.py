@@ -1,7 +1,6 @@
 """Decide whether the cluster is well enough for a roll to continue."""
 
 from collections.abc import Iterable, Iterator, Mapping
-from functools import partial
 
 from swarmd import api
 from swarmd.api import nodes, services
@@ -18,7 +17,7 @@ async def read_services(control: Control) -> list[ServiceState]:
     """Return the states of all services except jobs."""
     jobs = {item.id for item in await list_all(control, "service") if services.is_job(item)}
     request = ListStatesRequest(max_replicas=services.MAX_TASKS)
-    states = await read_states(control.channel, partial(list_all, control), request)
+    states = await read_states(control.channel, request)
     return [item for item in states if item.service_id not in jobs and not item.has_schedule]
 
 

@@ -6,7 +6,6 @@ from swarmd.api import labels, services
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment, RejectDeploymentRequest
 from swarmd.errors import InvalidArgumentError
-from swarmd.rpc import service_restarts
 from tests.unit.manager.common.history.releases import client, version_of
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import AFTER_MIGRATION, member, migration, release
@@ -107,8 +106,6 @@ async def test_update_that_has_reached_every_replica_can_still_roll_itself_back(
 
 
 async def test_restart_leaves_out_the_replica_that_crashes_with_the_failed_release(plane):
-    async def list_tasks(*_, **__):
-        return plane.store.view().tasks.find()
 
     await plane.run(member("web", 1, replicas=2))
     plane.broken.add(("web", 2))
@@ -116,8 +113,9 @@ async def test_restart_leaves_out_the_replica_that_crashes_with_the_failed_relea
     plane.broken.clear()
     await plane.wait(20)
     assert [1, 2] == sorted(plane.versions())
-    (task,) = await service_restarts.tasks_to_replace(list_tasks, plane.service())
-    assert 1 == version_of(task.spec)
+    operation = await plane.begin_operation(Deployment.RESTART, service_ids=[plane.service().id])
+    (restarted,) = operation.members
+    assert 1 == version_of(plane.store.view().tasks.get(restarted.replica.id).spec)
 
 
 async def reject(plane):
