@@ -14,9 +14,9 @@ from swarmd.api.protos.artifacts_pb2 import UploadCopy
 from swarmd.api.protos.maintenance_pb2 import Holding, ListHoldingsRequest
 from swarmd.api.protos.maintenance_pb2_grpc import MaintenanceStub
 from swarmd.api.releases import upload_copies
-from swarmd.errors import FailedPreconditionError, UnimplementedError
+from swarmd.errors import FailedPreconditionError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
-from swarmd.rpc.lists import call_with_retry, if_supported
+from swarmd.rpc.lists import call_with_retry
 from swarmd.rpc.uploads import list_uploads
 
 DATA: Final = (Holding.DATA_DIRECTORY, Holding.LOCAL_DATA, Holding.UNUSED_DATA)
@@ -27,17 +27,13 @@ _POLL_SECONDS: Final = 0.5
 
 
 async def read(channel: aio.Channel, node_id: str) -> list[Holding]:
-    """Return the node's holdings. Raise UnimplementedError if the leader is older than 0.7.0."""
+    """Return the node's holdings."""
     stub: Any = MaintenanceStub(channel)
 
     def call(request: ListHoldingsRequest) -> Any:
         return stub.ListHoldings(request, timeout=_CALL_SECONDS, metadata=(NO_RECEIVE_LIMIT,))
 
-    response = await if_supported(call_with_retry(call, ListHoldingsRequest(node_id=node_id)))
-    if response is None:
-        raise UnimplementedError(
-            "the manager does not support this command: upgrade all managers to 0.7.0"
-        )
+    response = await call_with_retry(call, ListHoldingsRequest(node_id=node_id))
     found = list(response.holdings)
     if any(holding.kind == Holding.QUORUM for holding in found):
         found += await _find_uploads(channel, node_id)
@@ -62,12 +58,8 @@ async def check_demotion(channel: aio.Channel, node_id: str) -> None:
 
 async def _find_uploads(channel: aio.Channel, node_id: str) -> list[Holding]:
     """Return the uploads that no other manager has. An unreachable manager may have them."""
-    try:
-        uploads = await list_uploads(channel)
-    except UnimplementedError:
-        return []
     found = []
-    for upload in uploads:
+    for upload in await list_uploads(channel):
         state = next((copy.state for copy in upload.copies if copy.node_id == node_id), None)
         is_elsewhere = any(copy.node_id != node_id for copy in upload_copies.holders(upload))
         if is_elsewhere or state not in (UploadCopy.STORED, UploadCopy.UNREACHABLE):

@@ -31,7 +31,7 @@ def get_status_name(error: Exception) -> str:
 
 
 async def if_supported(call: Awaitable[Any]) -> Any:
-    """Return the response, or None if the manager runs a version that lacks the method."""
+    """Return the response, or None if the call is one that a manager of 0.8.0 lacks or refuses."""
     try:
         return await call
     except Exception as error:
@@ -64,10 +64,7 @@ async def call_with_retry(read: Callable[[Any], Any], request: Any) -> Any:
 
 
 async def read_list(pages: Any, kind: str, filters: dict[str, Any]) -> list[Any]:
-    """Return all objects of a kind that match the filters, using a PagesStub.
-
-    SwarmKit managers have no Pages service and return UNIMPLEMENTED.
-    """
+    """Return all objects of a kind that match the filters, using a PagesStub."""
     request_type, field = KINDS[kind]
     call = getattr(pages, f"List{field.capitalize()}")
 

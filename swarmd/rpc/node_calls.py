@@ -22,7 +22,6 @@ from swarmd.errors import (
     SwarmError,
     TooLargeError,
     UnavailableError,
-    UnimplementedError,
 )
 from swarmd.rpc.errors import from_rpc_error, from_status, is_status_lost
 
@@ -123,8 +122,8 @@ async def open_call(
 ) -> AsyncIterator[NodeStream]:
     """Start an operation on a node. Leaving the block cancels it.
 
-    Raise UnavailableError if the node cannot be reached, or UnimplementedError if the node or a
-    manager does not support calls.
+    Raise UnavailableError if the node cannot be reached, or UnimplementedError if it does not
+    support the operation.
     """
     check_size(request)
     stub: Any = NodeCallsStub(channel)  # untyped, because its calls are written to directly
@@ -132,14 +131,7 @@ async def open_call(
     try:
         opening = CallFrame.Open(node_id=node_id, operation=operation, request=request)
         await stream.write_frame(CallFrame(open=opening))
-        try:
-            await _wait_accepted(stub, stream)
-        except UnimplementedError as error:
-            if "NodeCalls" not in str(error):
-                raise
-            raise UnimplementedError(
-                f"a manager does not support {operation}: upgrade swarmd on all managers"
-            ) from error
+        await _wait_accepted(stub, stream)
         yield stream
     finally:
         stream.cancel()

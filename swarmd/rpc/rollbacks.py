@@ -6,16 +6,12 @@ from swarmd import api
 from swarmd.api.protos.revisions_pb2 import ListRevisionsRequest, RestoreServiceRequest
 from swarmd.api.releases import revisions, rollbacks
 from swarmd.errors import FailedPreconditionError
-from swarmd.rpc.lists import if_supported
 from swarmd.rpc.updates import Call, update_object
 
 
 async def find_target(releases: Any, service: api.Service) -> rollbacks.Target:
-    """Ask the leader for the target, using a ReleasesStub. For an older one, choose it here."""
-    reply = await if_supported(releases.ListRevisions(ListRevisionsRequest(service_id=service.id)))
-    if reply is None or not reply.HasField("rollback"):
-        return rollbacks.choose(service, list(reply.revisions) if reply else [])
-    chosen = reply.rollback
+    """Ask the leader for the target, using a ReleasesStub."""
+    chosen = (await releases.ListRevisions(ListRevisionsRequest(service_id=service.id))).rollback
     if chosen.refusal:
         raise FailedPreconditionError(chosen.refusal)
     return rollbacks.Target(chosen.spec, chosen.number, chosen.is_previous, chosen.nothing_to_undo)

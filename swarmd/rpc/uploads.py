@@ -2,28 +2,19 @@
 
 from typing import Any, Final
 
-import grpc
 from grpc import aio
 
 from swarmd.api.protos.artifacts_pb2 import ListUploadsRequest, UploadStatus
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactsStub
-from swarmd.errors import UnimplementedError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 
 _CALL_SECONDS: Final = 30.0
 
 
 async def list_uploads(channel: aio.Channel) -> list[UploadStatus]:
-    """Fetch the uploads and their copies. Raise UnimplementedError if the manager is too old."""
+    """Fetch the uploads and their copies."""
     stub: Any = ArtifactsStub(channel)
-    try:
-        response = await stub.ListUploads(
-            ListUploadsRequest(), timeout=_CALL_SECONDS, metadata=(NO_RECEIVE_LIMIT,)
-        )
-    except aio.AioRpcError as error:
-        if error.code() is grpc.StatusCode.UNIMPLEMENTED:
-            raise UnimplementedError(
-                "this manager is too old to list uploads: upgrade it"
-            ) from error
-        raise
+    response = await stub.ListUploads(
+        ListUploadsRequest(), timeout=_CALL_SECONDS, metadata=(NO_RECEIVE_LIMIT,)
+    )
     return list(response.uploads)

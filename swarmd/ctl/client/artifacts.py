@@ -131,7 +131,7 @@ def _name_errors(source: Source) -> Iterator[None]:
 
 async def _pin(control: Control, source: Source, secret_id: str, old: Source | None) -> Source:
     if source.digest:
-        found = await _find_upload(control, source.digest)  # an older manager fails here
+        found = await _find_upload(control, source.digest)
         if found.needs_supply and source.is_url:
             _check_digest(source, await _resolve(control, source, secret_id))
         return source

@@ -9,15 +9,12 @@ from swarmd import api
 from swarmd.api.protos.proxy_pb2 import DomainStatus, ListDomainsRequest, ListDomainsResponse
 from swarmd.api.settings import options
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.older_releases import call_or_explain
 
-UNSUPPORTED: Final = "the manager has no HTTPS proxy: upgrade all managers to 0.5.0"
 _POLL_SECONDS: Final = 0.2
 
 
 async def list_domains(control: Control) -> ListDomainsResponse:
-    call = control.proxy.ListDomains(ListDomainsRequest())
-    response: ListDomainsResponse = await call_or_explain(call, UNSUPPORTED)
+    response: ListDomainsResponse = await control.proxy.ListDomains(ListDomainsRequest())
     return response
 
 
@@ -29,8 +26,6 @@ async def wait_for_domains(
     while True:
         response = await list_domains(control)
         rows = list(filter(select, response.domains))
-        for row in rows:  # 0.5.0 does not set the field.
-            row.pending |= not (row.expires_at or row.errors or response.problems)
         if not any(row.pending for row in rows) or time.monotonic() >= deadline:
             return rows, list(response.problems)
         await asyncio.sleep(_POLL_SECONDS)

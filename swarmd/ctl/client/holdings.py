@@ -7,7 +7,7 @@ from swarmd.rpc import holdings
 
 
 async def read_optional(control: Control, node_id: str) -> list[Holding]:
-    """Return the node's holdings, or none if the manager is too old or refuses."""
+    """Return the node's holdings, or none if the manager does not respond or refuses."""
     found = []
     with optional():
         found += await holdings.read(control.channel, node_id)

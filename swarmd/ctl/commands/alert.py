@@ -1,6 +1,5 @@
 """The `swarmctl alert` commands."""
 
-from functools import partial
 from typing import Final
 
 import click
@@ -8,7 +7,6 @@ import click
 from swarmd.api.display.words import counted
 from swarmd.api.protos.alerts_pb2 import ListAlertsRequest, TestAlertRequest
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.older_releases import call_or_explain
 from swarmd.ctl.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.formats import list_format_option, show_list
@@ -16,9 +14,6 @@ from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable_text
 
 _COLUMNS: Final = {"Time": "TIME", "Event": "EVENT", "Message": "MESSAGE"}
-_call: Final = partial(
-    call_or_explain, message="alerts need swarmd 0.3.0 on every manager: upgrade the managers"
-)
 
 
 @click.group(cls=AliasedGroup)
@@ -34,7 +29,7 @@ def alert() -> None:
 @with_control
 async def ls(control: Control, output_format: str) -> None:
     """List the latest alerts about each service and node, and report delivery problems"""
-    response = await _call(control.alerts.ListAlerts(ListAlertsRequest()))
+    response = await control.alerts.ListAlerts(ListAlertsRequest())
     rows = [
         {"Time": format_age(item.at), "Event": item.event, "Message": item.message}
         for item in response.alerts
@@ -55,7 +50,7 @@ async def send_test(control: Control) -> int:
 
     If a target does not accept the alert, the command shows the reason and exits with status 1.
     """
-    response = await _call(control.alerts.TestAlert(TestAlertRequest()))
+    response = await control.alerts.TestAlert(TestAlertRequest())
     for target in response.targets:
         result = f"failed: {printable_text(target.error)}" if target.error else "delivered"
         click.echo(f"{target.name}: {result}", err=bool(target.error))

@@ -22,7 +22,7 @@ from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.command_line.stdio import is_null
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable
-from swarmd.errors import UnavailableError, UnimplementedError
+from swarmd.errors import UnavailableError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.rpc.lists import get_status_name
 from swarmd.security import recovery_key
@@ -38,7 +38,6 @@ from swarmd.system.files.flushing import flush_user_files
 
 _STDOUT: Final = Path("-")
 _IDLE_TIMEOUT_SECONDS: Final = 30.0
-_TOO_OLD: Final = "is too old to back up uploads: upgrade it, or pass --no-uploads"
 T = TypeVar("T")
 
 
@@ -132,8 +131,6 @@ class _Source:
         async for part in _with_idle_timeout(snapshot):
             if part.HasField("info"):
                 self.info = part.info
-                if self.include_uploads and not self.info.HasField("needed"):
-                    raise UnimplementedError(f"the leader {_TOO_OLD}")
             yield part
         if not self.info.cluster_id:
             raise UnavailableError("the manager sent no data: try again")
@@ -151,8 +148,6 @@ class _Source:
                     upload=UploadChunk(digest=upload.digest, size=chunk.size, data=chunk.data)
                 )
         except Exception as error:
-            if get_status_name(error) == "UNIMPLEMENTED":
-                raise UnimplementedError(f"this manager {_TOO_OLD}") from error
             if get_status_name(error) != "NOT_FOUND" or has_started:
                 raise
             self.omitted.append(upload)

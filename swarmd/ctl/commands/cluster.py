@@ -24,8 +24,7 @@ from swarmd.ctl.output.formats import (
 from swarmd.ctl.output.render import quiet_option, show_details
 from swarmd.ctl.values import PairStrings, flatten, parse_duration, parse_options, parse_pairs
 from swarmd.ctl.views.condition import cluster_details, get_condition
-from swarmd.errors import PermissionDeniedError, UnimplementedError
-from swarmd.rpc.lists import get_status_name
+from swarmd.errors import PermissionDeniedError
 from swarmd.rpc.sockets import is_loopback, split_host_port
 from swarmd.rpc.updates import update_object
 from swarmd.security import unlock_key as keys
@@ -57,12 +56,10 @@ async def inspect(control: Control, name: str, output_format: str, pretty: bool)
     """Show the details of a cluster"""
     current = await resolve(control, "cluster", name)
     if pretty or output_format == "pretty":
-        settings = {
-            name.replace("_", " ").capitalize(): value
-            for name, value in (await get_settings(control)).items()
-        }
+        stored = (await control.cluster_settings.GetSettings(GetSettingsRequest())).values
+        settings = {name.replace("_", " ").capitalize(): stored[name] for name in sorted(stored)}
         condition = cluster_details(await get_condition(control))
-        show_details(_details(current) | {"swarmd settings": settings or None} | condition)
+        show_details(_details(current) | {"swarmd settings": settings} | condition)
     else:
         show_objects(output_format, [current])
 
@@ -222,13 +219,7 @@ async def resume(control: Control) -> None:
     """
     from swarmd.api.protos.node_loss_pb2 import ResumeReschedulingRequest  # noqa: PLC0415
 
-    try:
-        response = await control.node_loss.ResumeRescheduling(ResumeReschedulingRequest())
-    except Exception as error:
-        if get_status_name(error) != "UNIMPLEMENTED":
-            raise
-        message = "this manager never pauses rescheduling: that needs swarmd 0.3.0 or newer"
-        raise UnimplementedError(message) from error
+    response = await control.node_loss.ResumeRescheduling(ResumeReschedulingRequest())
     click.echo("Rescheduling resumed" if response.was_paused else "Rescheduling is not paused")
 
 
@@ -300,14 +291,3 @@ def _manager_address(nodes: Iterable[api.Node]) -> str:
     managers = [node.manager_status for node in nodes if node.manager_status.addr]
     managers.sort(key=lambda manager: not manager.leader)
     return managers[0].addr if managers else "MANAGER:4242"
-
-
-async def get_settings(control: Control) -> dict[str, str]:
-    """Return the settings by name, without credentials. Older managers have none."""
-    try:
-        response = await control.cluster_settings.GetSettings(GetSettingsRequest())
-    except Exception as error:
-        if get_status_name(error) == "UNIMPLEMENTED":
-            return {}
-        raise
-    return dict(sorted(response.values.items()))

@@ -17,7 +17,6 @@ from swarmd.api.protos.data_pb2 import (
 from swarmd.api.runtime import replica_data
 from swarmd.common.clock import SystemClock
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.older_releases import call_or_explain
 from swarmd.ctl.client.resolve import list_named, resolve
 from swarmd.ctl.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.output.formats import list_format_option, show_list
@@ -39,7 +38,6 @@ _COLUMNS: Final = {
     "Error": "ERROR",
 }
 _DEFAULT_COLUMNS: Final = ("Replica", "Node", "Size", "State", "LastUsed", "Error")
-_UNSUPPORTED: Final = "the manager does not support this command: upgrade all managers to 0.5.0"
 _REMOVE_SECONDS: Final = 120.0
 
 
@@ -61,7 +59,7 @@ async def ls(control: Control, output_format: str) -> None:
 
     The list includes the directories of removed services, and the copies that moves left behind.
     """
-    response = await call_or_explain(control.data.ListData(ListDataRequest()), _UNSUPPORTED)
+    response = await control.data.ListData(ListDataRequest())
     show_list(
         output_format,
         _COLUMNS,
@@ -121,7 +119,7 @@ async def move(
         get_node = partial(resolve, control, "node", request.node_id)
         for service in owners.values():
             await new_volumes.require_on(service.spec, get_node, SystemClock())
-    started = await call_or_explain(control.data.MoveData(request), _UNSUPPORTED)
+    started = await control.data.MoveData(request)
     if started.state == DataMove.CANCELLED:
         click.echo(f"Cancelled the move: {replica} stays on {started.source.hostname}")
         return
@@ -145,7 +143,7 @@ async def rename(control: Control, replica: str, new_name: str) -> None:
     name or rename the directory back.
     """
     request = MoveDataRequest(replica=replica, mode=DataMove.RENAME, new_name=new_name)
-    started = await call_or_explain(control.data.MoveData(request), _UNSUPPORTED)
+    started = await control.data.MoveData(request)
     if (result := await data_moves.follow(control, replica, started)).state != DataMove.SUCCEEDED:
         raise FailedPreconditionError(
             f"failed to rename {replica}: {result.error or 'it was cancelled'}"
@@ -169,14 +167,12 @@ async def rm(control: Control, replica: str, node: str) -> None:
 
 async def _remove(control: Control, replica: str, node: str) -> None:
     request = RemoveDataRequest(replica=replica, node=node)
-    await call_or_explain(control.data.RemoveData(request, timeout=_REMOVE_SECONDS), _UNSUPPORTED)
+    await control.data.RemoveData(request, timeout=_REMOVE_SECONDS)
 
 
 async def delete_stack_data(control: Control, stack: str) -> int:
     """Delete each copy of a removed stack's directories, and return the exit status."""
-    listed = await call_or_explain(control.data.ListData(ListDataRequest()), _UNSUPPORTED)
-    if not all(directory.HasField("stamp") for directory in listed.directories):
-        raise FailedPreconditionError("the data was kept: upgrade the managers, and try again")
+    listed = await control.data.ListData(ListDataRequest())
     # A service of another stack may still use one of them.
     used = {item.replica for item in listed.directories if item.state not in ("orphaned", "stale")}
     status = 0

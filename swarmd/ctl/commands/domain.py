@@ -11,7 +11,6 @@ from swarmd.api.networking import domain_names
 from swarmd.api.protos.proxy_pb2 import DomainStatus, RenewDomainRequest
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.domains import list_domains, wait_for_domains
-from swarmd.ctl.client.older_releases import call_or_explain
 from swarmd.ctl.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.formats import list_format_option, show_list
@@ -20,7 +19,6 @@ from swarmd.ctl.output.table import printable_text
 from swarmd.errors import NotFoundError
 
 _RENEW_SECONDS: Final = 60.0
-_NO_RENEWAL: Final = "the manager cannot renew a domain on request: upgrade all managers to 0.6.0"
 _COLUMNS: Final = {
     "Domain": "DOMAIN",
     "Service": "SERVICE",
@@ -67,7 +65,7 @@ async def renew(control: Control, name: str) -> int:
         name = domain_names.parse_name(name)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="NAME") from error
-    await call_or_explain(control.proxy.RenewDomain(RenewDomainRequest(name=name)), _NO_RENEWAL)
+    await control.proxy.RenewDomain(RenewDomainRequest(name=name))
     rows, problems = await wait_for_domains(control, lambda row: row.name == name, _RENEW_SECONDS)
     if not rows:
         raise NotFoundError("domain", name)

@@ -18,12 +18,12 @@ from swarmd.api.protos.explain_pb2 import (
     ExplainTaskRequest,
     Placement,
 )
+from swarmd.api.protos.governor_pb2 import ListBreakersRequest
 from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.protos.stats_pb2 import StatsRequest
 from swarmd.api.replicas import failures
 from swarmd.api.tasks import display_state
 from swarmd.ctl.client import programs
-from swarmd.ctl.client.breakers import list_breakers
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
@@ -33,7 +33,7 @@ from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.advice import check_listen_addresses, describe_failures
 from swarmd.ctl.views import events, explanations, states
 from swarmd.ctl.views.condition import get_condition, usage_section
-from swarmd.errors import InvalidArgumentError, NotFoundError, UnimplementedError
+from swarmd.errors import InvalidArgumentError, NotFoundError
 
 _KINDS: Final = ("service", "node", "task")
 _STATS_SECONDS: Final = 2.0
@@ -125,8 +125,10 @@ async def explain(
     task_id = subject.id if kind == "task" else ""
     if kind == "node" and not trace:
         await events.show_for_node(control, subject, period)
-    elif trace or not await events.show(control, [service_id], period, task_id):
+    elif trace:
         events.show_trace(journal, await names.by_id("node"))
+    else:
+        await events.show(control, [service_id], period, task_id)
 
 
 async def _show_problems(control: Control, kind: str, subject: Any, state: ServiceState) -> None:
@@ -153,8 +155,7 @@ async def _explain_stack(
     service_ids = [service.id for service in match.services]
     current = await states.get_states(control, service_ids)
     show_details({state.name: states.describe(state) for state in current})
-    if not await events.show(control, service_ids, period, stack=match.name):
-        raise UnimplementedError("the events of a stack need swarmd 0.6.0: name a service")
+    await events.show(control, service_ids, period, stack=match.name)
 
 
 async def _list_oom_kills(control: Control, tasks: list[api.Task]) -> list[str]:
@@ -207,9 +208,11 @@ async def _fetch_explanation(control: Control, kind: str, subject: Any, max_node
 
 
 async def _describe_hold(control: Control, subject: Any, state: ServiceState) -> str:
-    """Return the released JSON field: the open circuit breaker, or the unmet dependencies."""
-    for breaker in await list_breakers(control, filter(None, [state.service_id])):
-        return breakers.describe(breaker, time.time())
+    """Return the JSON field `held`: the open circuit breaker, or the unmet dependencies."""
+    if state.service_id:
+        request = ListBreakersRequest(service_ids=[state.service_id])
+        for breaker in (await control.governor.ListBreakers(request)).breakers:
+            return breakers.describe(breaker, time.time())
     is_started = isinstance(subject, api.Task) and subject.desired_state != api.TaskState.READY
     return "" if is_started else state.dependency_wait
 

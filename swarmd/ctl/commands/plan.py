@@ -8,7 +8,6 @@ from typing import Any, Final
 import click
 
 from swarmd.api.protos.maintenance_pb2 import Holding, PlanRequest, PlanResponse
-from swarmd.ctl.client import maintenance
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.holdings import read_optional
 from swarmd.ctl.client.resolve import NameCache, list_all, resolve
@@ -77,7 +76,7 @@ async def plan(
     )
     for label in lose_label:
         request.lost_node_ids.extend(await _find_labelled(control, label))
-    response: PlanResponse = await maintenance.call(control, "Plan", request)
+    response: PlanResponse = await control.maintenance.Plan(request)
     rows = task_changes.to_rows(response.changes, await NameCache(control).by_id("node"))
     fits = not response.loses_quorum and all(row["Action"] != "unavailable" for row in rows)
     held = await _read_holdings(control, request)

@@ -10,8 +10,7 @@ import click
 from swarmd.api.networking import domain_names, proxy_settings
 from swarmd.api.protos.proxy_pb2 import GetProxyRequest, GetProxyResponse, ProxySettings
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.domains import UNSUPPORTED, list_domains
-from swarmd.ctl.client.older_releases import call_or_explain
+from swarmd.ctl.client.domains import list_domains
 from swarmd.ctl.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable_text
@@ -156,8 +155,7 @@ async def ca(control: Control) -> None:
 
 
 async def _get(control: Control) -> GetProxyResponse:
-    call = control.proxy.GetProxy(GetProxyRequest())
-    response: GetProxyResponse = await call_or_explain(call, UNSUPPORTED)
+    response: GetProxyResponse = await control.proxy.GetProxy(GetProxyRequest())
     return response
 
 

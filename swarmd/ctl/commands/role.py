@@ -17,7 +17,6 @@ from swarmd.api.protos.access_pb2 import (
 )
 from swarmd.api.sizes import read_size
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.older_releases import call_or_explain
 from swarmd.ctl.command_line.click_extensions import AliasedGroup, SwarmCommand
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.formats import list_format_option, render_template, show_list
@@ -49,9 +48,6 @@ _COLUMNS: Final = {
 _DEFAULT_COLUMNS: Final = ("User", "Group", "Role", "Stack", "RunAs", "Ports")
 _PORT_RANGE: Final = re.compile(r"(\d{1,5})(?:-(\d{1,5}))?", re.ASCII)
 _MAX_PORT: Final = 65535
-_call: Final = partial(
-    call_or_explain, message="roles need swarmd 0.4.0 on every manager: upgrade the managers"
-)
 
 
 @click.group(cls=AliasedGroup)
@@ -202,7 +198,7 @@ async def grant(
             raise click.UsageError("a deployer needs --run-as, the Unix user of its tasks")
         for item in grants:
             rules.set_limits(item, limits)
-    response = await _call(control.access.CreateGrants(CreateGrantsRequest(grants=grants)))
+    response = await control.access.CreateGrants(CreateGrantsRequest(grants=grants))
     _report("Granted", "to", response)
 
 
@@ -212,7 +208,7 @@ async def grant(
 @with_control
 async def ls(control: Control, quiet: bool, output_format: str) -> None:
     """List granted roles"""
-    response = await _call(control.access.ListGrants(ListGrantsRequest()))
+    response = await control.access.ListGrants(ListGrantsRequest())
     grants = sorted(response.grants, key=lambda item: (item.group, item.user, item.stack))
     has_limits = any(item.HasField("limits") for item in grants)
     show_list(
@@ -242,7 +238,7 @@ async def revoke(control: Control, user: str, group: str, stacks: tuple[str, ...
     """
     _check_subject(user, group)
     request = RemoveGrantsRequest(user=user, group=group, stacks=stacks)
-    _report("Revoked", "from", await _call(control.access.RemoveGrants(request)))
+    _report("Revoked", "from", await control.access.RemoveGrants(request))
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl whoami --format '{{.User}}'")
@@ -256,7 +252,7 @@ async def revoke(control: Control, user: str, group: str, stacks: tuple[str, ...
 @with_control
 async def whoami(control: Control, output_format: str) -> None:
     """Show your user and roles on the manager"""
-    identity = await _call(control.access.GetIdentity(GetIdentityRequest()))
+    identity = await control.access.GetIdentity(GetIdentityRequest())
     fields = {"User": identity.user, "Manager": identity.manager}
     if output_format in ("", "pretty"):
         roles = ["admin (access to the control socket)"] if identity.has_control_socket else []

@@ -28,7 +28,6 @@ from swarmd.ctl.stacks import attempts
 from swarmd.ctl.stacks.sources import STDIN, Sources, absolute
 from swarmd.ctl.supervisord import detection
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmError
-from swarmd.rpc.lists import if_supported
 
 _FILE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 
@@ -194,8 +193,7 @@ class _Project:
     async def _history(self, stack: str) -> ListStackRevisionsResponse:
         if stack not in self._histories:
             request = ListStackRevisionsRequest(name=stack)
-            response = await if_supported(self.control.releases.ListStackRevisions(request))
-            self._histories[stack] = response or ListStackRevisionsResponse()
+            self._histories[stack] = await self.control.releases.ListStackRevisions(request)
         return self._histories[stack]
 
 

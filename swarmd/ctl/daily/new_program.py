@@ -17,7 +17,7 @@ from swarmd.ctl.json_messages import Fields, GetStartedProgramResponse
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_lines, echo_wrapped, warn_wrapped, wrap_text
 from swarmd.ctl.release_links import leads_to
-from swarmd.errors import AlreadyExistsError, InvalidArgumentError, UnimplementedError
+from swarmd.errors import AlreadyExistsError, InvalidArgumentError
 from swarmd.rpc.local_socket import invoking_user
 
 _MONITOR: Final = "2s"  # how long a start or restart waits to see that the program keeps running
@@ -74,10 +74,7 @@ class NewProgram:
 
     def read_spec(self, manager: Manager, node_id: str) -> Spec:
         """Return the spec to start from: the program's own, or else the defaults."""
-        try:
-            found = manager.call("Programs/GetStartedProgram", name=self.name)
-        except UnimplementedError:  # 0.6.0 can only create a program
-            found = {}
+        found = manager.call("Programs/GetStartedProgram", name=self.name)
         self.current = GetStartedProgramResponse(found)
         if not self.current:
             return self._default_spec(node_id)

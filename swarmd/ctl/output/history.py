@@ -52,14 +52,13 @@ def show_history(output_format: str, response: Any, changes: Sequence[str]) -> N
         default_columns=columns,
         optional_columns=("Author", "Action"),
     )
-    print_warnings(response.problems, response.warning)
+    print_warnings(response.problems)
 
 
-def print_warnings(problems: Mapping[int, str], warning: str) -> None:
-    """Print the reasons why revisions cannot be restored or are not recorded."""
-    lines = [f"revision {key} cannot be restored: {problems[key]}" for key in sorted(problems)]
-    for line in filter(None, (*lines, warning)):
-        warn(printable(line))
+def print_warnings(problems: Mapping[int, str]) -> None:
+    """Print the reasons why revisions cannot be restored."""
+    for number in sorted(problems):
+        warn(printable(f"revision {number} cannot be restored: {problems[number]}"))
 
 
 def _describe_outcome(revision: Revision | StackRevision) -> str:

@@ -6,7 +6,6 @@ from typing import Any
 import click
 
 from swarmd.api.protos.maintenance_pb2 import TransferRequest, TransferResponse
-from swarmd.ctl.client import maintenance
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache
 from swarmd.ctl.command_line.timeouts import OPTIONAL_TIMEOUT
@@ -25,7 +24,7 @@ def options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 async def start(control: Control, request: TransferRequest) -> TransferResponse:
     """Send the request and show its effect. Raise an error if the manager found risks."""
-    response: TransferResponse = await maintenance.call(control, "Transfer", request, since="0.4.0")
+    response: TransferResponse = await control.maintenance.Transfer(request)
     if rows := task_changes.to_rows(response.changes, await NameCache(control).by_id("node")):
         task_changes.show_rows(rows, with_reasons=False)
     elif not response.risks:

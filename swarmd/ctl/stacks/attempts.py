@@ -1,8 +1,8 @@
 """Remember that `stack deploy` failed before it started, so that a rollback undoes nothing.
 
 The manager records it if it can be reached. A local file covers the other cases: an invalid command
-line, a lost connection, an older manager and a client that is killed. The file contains the
-deployment's ID once it has one, because a deployment can succeed without its client.
+line, a lost connection, a refusal and a client that is killed. The file contains the deployment's
+ID once it has one, because a deployment can succeed without its client.
 """
 
 import contextlib
@@ -19,7 +19,6 @@ from grpc import aio
 from swarmd.api.protos.deployments_pb2 import RejectDeploymentRequest
 from swarmd.api.protos.revisions_pb2 import ListStackRevisionsRequest
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.remote.ssh import runtime_directory
 from swarmd.ctl.settings import Settings
@@ -86,7 +85,7 @@ async def is_unreported(control: Control, stack: str) -> bool:
     if not deployment_id:
         return True
     request = ListStackRevisionsRequest(name=stack)
-    history = await call_releases(control, "ListStackRevisions", request)
+    history = await control.releases.ListStackRevisions(request)
     return all(revision.note.origin.client != deployment_id for revision in history.revisions)
 
 

@@ -35,7 +35,6 @@ from swarmd.ctl.client.artifacts import pin_artifacts
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.image_digests import keep_digest, pin_images
 from swarmd.ctl.client.objects import ConflictError, Reporter, call_for_kind, wrap_rpc_error
-from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import display_name, list_all, list_named, list_stack_objects
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.objects import LOCAL_NETWORKS
@@ -45,7 +44,6 @@ from swarmd.ctl.stacks import local_engine, local_images
 from swarmd.errors import (
     InvalidArgumentError,
     NotFoundError,
-    UnimplementedError,
 )
 
 PAYLOAD_KINDS: Final = ("secret", "config")
@@ -183,28 +181,22 @@ async def _update_payload(
     control: Control, kind: str, current: Any, spec: Any, report: Reporter
 ) -> Any:
     """Update the labels in place, or create a new version if the data has changed."""
-    try:
-        if await _is_current(control, current, spec, warns=True):
-            await _relabel(control, kind, current, spec, b"")
-            return current
-    except UnimplementedError:  # Before 0.3.0, a manager compares only the data of an update.
-        if _has_same_drivers(current.spec, spec):
-            with contextlib.suppress(InvalidArgumentError):
-                await _relabel(control, kind, current, spec, spec.data)
-                return current
+    if await _is_current(control, current, spec, warns=True):
+        await _relabel(control, kind, current, spec)
+        return current
     with wrap_rpc_error("create", kind, spec.annotations.name):
         created = await secret_versions.create_next(control, kind, spec, current)
     report(f"Creating {kind} {created.spec.annotations.name}: its data has changed")
     return created
 
 
-async def _relabel(control: Control, kind: str, current: Any, spec: Any, data: bytes) -> None:
-    """Give a version the file's labels. Raises InvalidArgumentError if `data` is another value."""
-    desired = type(spec)(annotations=spec.annotations, data=data)
+async def _relabel(control: Control, kind: str, current: Any, spec: Any) -> None:
+    """Give a version the file's labels."""
+    desired = type(spec)(annotations=spec.annotations)
     desired.annotations.name = current.spec.annotations.name
     if VERSION_OF in current.spec.annotations.labels:
         desired.annotations.labels[VERSION_OF] = base_name(current)
-    if data or desired.annotations != current.spec.annotations:
+    if desired.annotations != current.spec.annotations:
         with wrap_rpc_error("update", kind, desired.annotations.name):
             fields = {f"{kind}_id": current.id, f"{kind}_version": current.meta.version}
             await call_for_kind(control, "Update", kind, spec=desired, **fields)
@@ -234,7 +226,7 @@ async def _is_current(
     if isinstance(current, api.Config):
         return has_same_drivers and bool(current.spec.data == spec.data)
     request = GetSecretMatchRequest(secret_id=current.id, sha256=hashlib.sha256(spec.data).digest())
-    match = await call_releases(control, "GetSecretMatch", request)
+    match = await control.releases.GetSecretMatch(request)
     if match.matches or VERSION_OF not in current.spec.annotations.labels:
         return has_same_drivers and bool(match.matches)
     name, effect = base_name(current), "the stack returns to that value"

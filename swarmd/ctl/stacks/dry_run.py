@@ -14,7 +14,6 @@ from swarmd.api.runtime import secret_env
 from swarmd.api.settings import options
 from swarmd.common import masking
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import display_name, list_all, list_stack_objects, list_tasks
 from swarmd.ctl.command_line.warning import format_warning
 from swarmd.ctl.compose.stack import Stack
@@ -61,7 +60,7 @@ async def describe_deployment(
     )
     if not settings.prune:
         request.omitted_service_ids[:] = [s.id for s in deploy.obsolete_services(stack, existing)]
-    preview = await call_releases(control, "GetPreview", request)
+    preview = await control.releases.GetPreview(request)
     outdated = set(preview.outdated_task_ids)
     hostnames = {node.id: display_name(node) for node in await list_all(control, "node")}
     network_names = {item.id: display_name(item) for item in await list_all(control, "network")}

@@ -10,13 +10,12 @@ from swarmd import api
 from swarmd.api.protos.revisions_pb2 import GetSecretMatchRequest
 from swarmd.api.runtime import env_files
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import list_stack_objects
 from swarmd.ctl.client.secret_versions import latest_versions
 from swarmd.ctl.compose.project import read_file
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.compose.text import MAX_FILE_BYTES
-from swarmd.errors import InvalidArgumentError, SwarmError, UnimplementedError
+from swarmd.errors import InvalidArgumentError, SwarmError
 
 
 class FileVariables(NamedTuple):
@@ -78,7 +77,4 @@ async def has_data(control: Control, item: api.Secret | api.Config, data: bytes)
     if isinstance(item, api.Config):
         return bool(item.spec.data == data)
     request = GetSecretMatchRequest(secret_id=item.id, sha256=hashlib.sha256(data).digest())
-    try:
-        return bool((await call_releases(control, "GetSecretMatch", request)).matches)
-    except UnimplementedError:
-        return False
+    return bool((await control.releases.GetSecretMatch(request)).matches)

@@ -8,7 +8,7 @@ from pathlib import Path
 from swarmd import api
 from swarmd.api.protos.access_pb2 import GetIdentityRequest
 from swarmd.api.protos.data_pb2 import ListDataRequest
-from swarmd.api.protos.programs_pb2 import GetTargetsRequest, GetTargetsResponse
+from swarmd.api.protos.programs_pb2 import GetTargetsRequest
 from swarmd.api.runtime import replica_data
 from swarmd.api.settings import options, spec_defaults
 from swarmd.api.settings.spec_defaults import FIRST_NODE, TIME_ZONE, USER, Kept, Source
@@ -16,15 +16,13 @@ from swarmd.ctl.client.connection import Control
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.stacks import limited
-from swarmd.rpc.lists import if_supported
 from swarmd.rpc.local_socket import invoking_user
 from swarmd.rpc.sockets import user_name
 
 
 async def choose(control: Control, stack: str, source: Source, *, is_cluster: bool) -> Kept | None:
     """Return the defaults of a new stack, or None if it cannot keep any."""
-    request = control.programs.GetTargets(GetTargetsRequest())
-    server = await if_supported(request) or GetTargetsResponse()
+    server = await control.programs.GetTargets(GetTargetsRequest())
     values = {TIME_ZONE.name: server.time_zone} if server.time_zone else {}
     if not is_cluster:
         values[FIRST_NODE] = server.node_id

@@ -25,12 +25,7 @@ from swarmd.errors import InvalidArgumentError, PermissionDeniedError
 
 async def find_grants(control: Control, stack: str) -> list[Grant] | None:
     """Return the caller's deployer grants for the stack, or None for an admin."""
-    try:
-        identity = await control.access.GetIdentity(GetIdentityRequest())
-    except aio.AioRpcError as error:
-        if error.code() is StatusCode.UNIMPLEMENTED:  # the manager has no roles
-            return None
-        raise
+    identity = await control.access.GetIdentity(GetIdentityRequest())
     if identity.has_control_socket or grants.select(identity.grants, Grant.ADMIN, ""):
         return None
     return grants.select(identity.grants, Grant.DEPLOYER, stack)
@@ -62,8 +57,6 @@ async def check(
     try:
         await control.deployments.GetDeploymentCheck(request)
     except aio.AioRpcError as error:
-        if error.code() is StatusCode.UNIMPLEMENTED:  # 0.4.0 also applies no defaults
-            return settings
         if error.code() is not StatusCode.PERMISSION_DENIED:
             raise
         problems.append(str(error.details()))

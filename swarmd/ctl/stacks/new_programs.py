@@ -18,7 +18,6 @@ from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output import words
 from swarmd.ctl.stacks import new_volumes
 from swarmd.errors import FailedPreconditionError
-from swarmd.rpc.lists import if_supported
 
 
 async def check(
@@ -57,8 +56,8 @@ async def _find_local_node(control: Control) -> str:
     """Return the ID of the node on the client's host, or "" for a remote client."""
     if control.settings.hosts:
         return ""
-    node = await if_supported(control.programs.GetTargets(GetTargetsRequest()))
-    return node.node_id if node else ""
+    node = await control.programs.GetTargets(GetTargetsRequest())
+    return str(node.node_id)
 
 
 def _may_run_containers(node: api.Node) -> bool:
@@ -72,7 +71,7 @@ async def describe(control: Control, specs: Sequence[api.ServiceSpec]) -> dict[s
     processes = [spec for spec in specs if images.is_host(spec.task.container.image)]
     if not processes:
         return {}
-    node = await if_supported(control.programs.GetTargets(GetTargetsRequest()))
-    node_user = node.user if node and node.user else "the user of swarmd"
+    node = await control.programs.GetTargets(GetTargetsRequest())
+    node_user = node.user or "the user of swarmd"
     places = {spec.annotations.name: host_defaults.describe(spec, node_user) for spec in processes}
     return {name: [f"runs as {user}, in {directory}"] for name, (user, directory) in places.items()}

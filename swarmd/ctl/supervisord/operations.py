@@ -24,7 +24,6 @@ from swarmd.api.replicas import failures, slots
 from swarmd.common import ids
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.objects import wrap_rpc_error
-from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import list_named, list_stack_objects, list_tasks
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.stacks import deploy
@@ -147,7 +146,7 @@ async def find_rejected(
 ) -> set[str]:
     """Return the names of those changes that a rollback has undone. None stands for a removal."""
     request = ListStackRevisionsRequest(name=stack)
-    history = await call_releases(control, "ListStackRevisions", request)
+    history = await control.releases.ListStackRevisions(request)
     last = history.revisions[-1]
     if last.note.cause in _ROLLBACKS and not history.rejected:  # A manager before 0.8.0 made it.
         return set(changes).intersection(last.changes)

@@ -12,21 +12,12 @@ from swarmd.api.protos.condition_pb2 import GetConditionRequest, GetConditionRes
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.output.render import format_age, format_size
 from swarmd.ctl.views.rows import USAGE_TITLES
-from swarmd.rpc.lists import get_status_name
 
 
 async def get_condition(control: Control, node_ids: Iterable[str] = ()) -> GetConditionResponse:
-    """Fetch the condition of the given nodes, or of all nodes by default.
-
-    The response is empty for SwarmKit managers and older swarmd managers, which lack this API.
-    """
-    try:
-        request = GetConditionRequest(node_ids=node_ids)
-        response: GetConditionResponse = await control.condition.GetCondition(request)
-    except Exception as error:
-        if get_status_name(error) == "UNIMPLEMENTED":
-            return GetConditionResponse()
-        raise
+    """Fetch the condition of the given nodes, or of all nodes by default."""
+    request = GetConditionRequest(node_ids=node_ids)
+    response: GetConditionResponse = await control.condition.GetCondition(request)
     return response
 
 

@@ -17,7 +17,6 @@ from swarmd.ctl.logs.times import parse_time
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import show_table
 from swarmd.ctl.views import explanations
-from swarmd.rpc.lists import if_supported
 
 _DEFAULT_ROWS: Final = 20
 _MAX_ROWS: Final = 1000
@@ -39,13 +38,12 @@ class Period(NamedTuple):
 
 async def show(
     control: Control, service_ids: Iterable[str], period: Period, task_id: str = "", stack: str = ""
-) -> bool:
-    """Print the events of services. Return False if the manager is too old to have any."""
+) -> None:
+    """Print the events of services."""
     request = ListEventsRequest(
         service_ids=service_ids, task_id=task_id, since=period.since, limit=period.rows
     )
-    if (response := await if_supported(control.programs.ListEvents(request))) is None:
-        return False
+    response = await control.programs.ListEvents(request)
     rows = [
         (
             words.clock(times.seconds(event.entry.at)),
@@ -56,7 +54,6 @@ async def show(
         for event in response.events
     ]
     _show_rows(("time", "event", "name", "details"), rows, response.omitted)
-    return True
 
 
 async def show_for_node(control: Control, node: api.Node, period: Period) -> None:

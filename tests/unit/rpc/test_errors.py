@@ -81,6 +81,16 @@ def test_swarmkit_version_conflict_is_recognized():
     assert isinstance(error, OutOfSequenceError)
 
 
+@pytest.mark.parametrize(
+    "details", ["unknown service swarmd.v1.Data", "unknown method /swarmd.v1.Data/X"]
+)
+def test_missing_call_has_one_explanation(details):
+    error = decode(grpc.StatusCode.UNIMPLEMENTED, details)
+    assert isinstance(error, UnimplementedError)
+    assert str(error).startswith("the manager does not support swarmd.v1.Data")
+    assert str(error) == str(decode(*encode(error))), "a follower forwards it"
+
+
 def test_missing_alpn_is_recognized():
     details = (
         "failed to connect to all addresses; Cannot check peer: missing selected ALPN property."

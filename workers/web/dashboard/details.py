@@ -26,7 +26,6 @@ from swarmd.api.protos.programs_pb2 import ListEventsRequest
 from swarmd.api.protos.programs_pb2_grpc import ProgramsStub
 from swarmd.api.replicas import failures
 from swarmd.api.runtime import task_logs
-from swarmd.rpc.lists import if_supported
 from workers.web.cluster import Cluster
 from workers.web.dashboard.views import View
 
@@ -69,8 +68,8 @@ async def _error_lines(
     if not any(map(failures.last, task_list)):
         return {}
     request = ListEventsRequest(service_ids=[service_id], limit=_MAX_FAILURE_EVENTS)
-    reply = await if_supported(ProgramsStub(channel).ListEvents(request))
-    events = reply.events if reply else ()
+    stub: Any = ProgramsStub(channel)
+    events = (await stub.ListEvents(request)).events
     return {task.id: event.said for event in events if event.said for task in event.entry.tasks}
 
 

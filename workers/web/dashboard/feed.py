@@ -18,7 +18,7 @@ from swarmd.api.protos.states_pb2 import ListStatesRequest, ServiceState
 from swarmd.common import logs
 from swarmd.common.concurrency import Changes, OwnedTasks, first_of
 from swarmd.errors import SwarmError
-from swarmd.rpc.lists import get_status_name, if_supported
+from swarmd.rpc.lists import get_status_name
 from swarmd.rpc.states import read_states
 from workers.web.cluster import Cluster
 from workers.web.dashboard import details, stacks, views
@@ -198,8 +198,7 @@ class Feed:
     async def _poll_condition(self, channel: aio.Channel) -> None:
         condition: Any = ConditionStub(channel)
         while True:
-            if current := await if_supported(condition.GetCondition(GetConditionRequest())):
-                self._condition = current
+            self._condition = await condition.GetCondition(GetConditionRequest())
             await self._listed.wait()
             self._apply_condition()
             await asyncio.sleep(_CONDITION_SECONDS)

@@ -20,7 +20,6 @@ from swarmd.api.protos.proxy_pb2_grpc import ProxyStub
 from swarmd.api.releases import deployments
 from swarmd.api.releases.reports import summarize
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
-from swarmd.rpc.lists import if_supported
 from workers.web.dashboard.views import View
 
 _MAX_FOLLOWED: Final = 10  # each is a concurrent call, which counts against the user's budget
@@ -31,18 +30,14 @@ _CALL_OPTIONS: Final = {"timeout": 30.0, "metadata": (NO_RECEIVE_LIMIT,)}
 async def read_deployments(channel: aio.Channel, previous: Mapping[str, View]) -> dict[str, View]:
     """Return the retained deployments by ID, with the progress of those that are active."""
     stub: Any = DeploymentsStub(channel)
-    call = stub.ListDeployments(messages.ListDeploymentsRequest(), **_CALL_OPTIONS)
-    listed = reply.deployments if (reply := await if_supported(call)) else ()
+    listed = (
+        await stub.ListDeployments(messages.ListDeploymentsRequest(), **_CALL_OPTIONS)
+    ).deployments
     views = {}
     for deployment in listed:
         known = previous.get(deployment.id)
         if known and not known["active"]:
             views[deployment.id] = known
-        elif deployment.cause:
-            # In a list, a 0.4.0 manager does not mask the services' variables in the errors.
-            request = messages.GetDeploymentRequest(id=deployment.id)
-            response = await stub.GetDeployment(request, **_CALL_OPTIONS)
-            views[deployment.id] = _deployment_view(response.deployment)
         else:
             views[deployment.id] = _deployment_view(deployment)
 
@@ -102,12 +97,12 @@ def _progress_view(entry: messages.GetDeploymentResponse.Progress) -> View:
 async def read_domains(channel: aio.Channel) -> dict[str, View]:
     """Return the domains by service ID and name, because two services can claim one name."""
     stub: Any = ProxyStub(channel)
-    reply = await if_supported(stub.ListDomains(ListDomainsRequest(), **_CALL_OPTIONS))
+    reply = await stub.ListDomains(ListDomainsRequest(), **_CALL_OPTIONS)
     return {
         f"{status.service_id}/{status.name}{status.path}": _domain_view(
             status, list(reply.problems)
         )
-        for status in (reply.domains if reply else ())
+        for status in reply.domains
     }
 
 

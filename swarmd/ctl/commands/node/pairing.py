@@ -6,7 +6,6 @@ from swarmd import api
 from swarmd.api import nodes, tasks
 from swarmd.api.protos.maintenance_pb2 import PairNodesRequest, TransferRequest
 from swarmd.api.scheduling import pairs
-from swarmd.ctl.client import maintenance
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks, resolve
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
@@ -46,7 +45,7 @@ async def pair(control: Control, host: str, other: str | None) -> None:
                 f"expected two nodes named {host} that are up, but found {len(both)}: join both the"
                 " Docker Engine and swarmd, or specify two IDs from `swarmctl node ls`"
             )
-    await maintenance.call(control, "PairNodes", request, since="0.4.0")
+    await control.maintenance.PairNodes(request)
     if first.description.hostname != second.description.hostname:
         warn("the hostnames differ, which node.hostname constraints notice")
     click.echo(f"Paired nodes {first.id} and {second.id}.")

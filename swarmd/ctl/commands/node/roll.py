@@ -23,7 +23,7 @@ _REBOOT: Final = re.compile(
     examples="""
     swarmctl node roll --reboot --dry-run
     swarmctl node roll --reboot -- 'apt-get update && apt-get -y --with-new-pkgs upgrade'
-    swarmctl node roll --package swarmd_0.6.0_amd64.deb
+    swarmctl node roll --package swarmd_0.9.0_amd64.deb
     """,
 )
 @click.argument("words", metavar="[-- COMMAND]", nargs=-1)

@@ -3,7 +3,6 @@
 import click
 
 from swarmd.api.protos.maintenance_pb2 import RebalanceRequest, RebalanceResponse
-from swarmd.ctl.client import maintenance
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, resolve
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
@@ -49,7 +48,7 @@ async def rebalance(
         raise click.UsageError("specify either services or --all")
     service_ids = [(await resolve(control, "service", name)).id for name in names]
     request = RebalanceRequest(service_ids=service_ids, dry_run=dry_run)
-    response: RebalanceResponse = await maintenance.call(control, "Rebalance", request)
+    response: RebalanceResponse = await control.maintenance.Rebalance(request)
     rows = task_changes.to_rows(response.moves, await NameCache(control).by_id("node"))
     skipped = dict(sorted(response.skipped.items()))
     if output_format == "json":

@@ -12,7 +12,6 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.releases import revisions
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.reconnection import reconnecting
-from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.client.resolve import resolve
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.command_line.warning import warn
@@ -54,7 +53,7 @@ async def history(control: Control, service_name: str, *, diff: bool, output_for
         raise click.UsageError("--diff cannot be combined with --format")
     service = await resolve(control, "service", service_name)
     request = messages.ListRevisionsRequest(service_id=service.id)
-    response = await call_releases(control, "ListRevisions", request)
+    response = await control.releases.ListRevisions(request)
     if not diff:
         output.show_history(output_format, response, list(map(_summarize, response.revisions)))
         return
@@ -66,7 +65,7 @@ async def history(control: Control, service_name: str, *, diff: bool, output_for
         if previous is not None:
             for line in output.format_differences(revisions.changes(previous.spec, revision.spec)):
                 click.echo(line)
-    output.print_warnings(response.problems, response.warning)
+    output.print_warnings(response.problems)
 
 
 def _summarize(revision: messages.Revision) -> str:
@@ -106,7 +105,7 @@ async def _begin_rollback(control: Control, service: api.Service, number: int | 
 async def _restore_revision(control: Control, service: api.Service, number: int) -> bool:
     """Roll a service back to a revision, and return whether that changed it."""
     request = messages.RestoreServiceRequest(service_id=service.id, number=number)
-    response = await call_releases(control, "RestoreService", request)
+    response = await control.releases.RestoreService(request)
     for warning in response.warnings:
         warn(printable(warning))
     if not response.changed:
@@ -124,7 +123,7 @@ async def start_canary(
         request = messages.StartCanaryRequest(
             service_id=service.id, service_version=version, spec=spec, replicas=replicas
         )
-        return await call_releases(control, "StartCanary", request)
+        return await control.releases.StartCanary(request)
 
     async def read() -> Any:
         return await resolve(control, "service", service.id)
@@ -158,7 +157,7 @@ async def promote(
     """Continue a canary update with the remaining replicas"""
     service = await resolve(control, "service", service_name)
     request = messages.PromoteCanaryRequest(service_id=service.id, force=force)
-    response = await call_releases(control, "PromoteCanary", request)
+    response = await control.releases.PromoteCanary(request)
     click.echo(service.id)
     change = Change(service=response.service, kind=Deployment.UPDATE)
     return await wait_for(control, [change], Options(detach, quiet, timeout_seconds), "Promoted")

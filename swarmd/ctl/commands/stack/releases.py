@@ -10,7 +10,6 @@ from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.releases import deployments
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.deployments import list_deployments
-from swarmd.ctl.client.releases import call_releases
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.formats import list_format_option
@@ -33,7 +32,7 @@ async def history(control: Control, name: str, *, output_format: str) -> None:
     The last revision is the current one. Restarting, scaling and stopping create no revision.
     """
     request = messages.ListStackRevisionsRequest(name=name)
-    response = await call_releases(control, "ListStackRevisions", request)
+    response = await control.releases.ListStackRevisions(request)
     changes = [
         "; ".join(
             f"{service.removeprefix(f'{name}_')}: {summary}"
@@ -107,7 +106,7 @@ def _has_overtaken(recent: list[Deployment]) -> bool:
 async def _revision_to_keep(control: Control, name: str) -> int:
     """Return the number of the current revision, or 0 if the leader knows of a failure."""
     request = messages.ListStackRevisionsRequest(name=name)
-    known = (await call_releases(control, "ListStackRevisions", request)).revisions
+    known = (await control.releases.ListStackRevisions(request)).revisions
     outcomes = messages.StackRevision
     if known[-1].after_failure or known[-1].outcome in (outcomes.FAILED, outcomes.INTERRUPTED):
         return 0
