@@ -39,9 +39,7 @@ async def dial_control(path: Path | str) -> AbstractAsyncContextManager[aio.Chan
         return channel
     if (await asyncio.to_thread(_probe_socket, path))[0] != certificate:
         return await dial_control(path)  # the manager renewed its certificate after the probe
-    # Releases before 0.4.0 present a certificate that a wrong clock makes invalid, but need no TLS.
-    # If this fails too, the first call reports the TLS error.
-    return await _connect(aio.insecure_channel(grpc_target(path), OPTIONS)) or secure()
+    return secure()  # The first call reports the TLS error.
 
 
 async def _connect(channel: aio.Channel) -> aio.Channel | None:

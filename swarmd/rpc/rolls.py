@@ -11,7 +11,7 @@ from swarmd import api
 NAME: Final = "swarmd.roll"
 FORMAT: Final = "swarmd.roll/1"
 REFRESH_LABEL: Final = "swarmd.roll.refreshed"
-"""Marks a position that its client saves every REFRESH_SECONDS. Those of 0.6.0 do not."""
+"""Marks a position that its client saves every REFRESH_SECONDS. One stored by 0.6.0 lacks it."""
 REFRESH_SECONDS: Final = 20.0
 RESUME_SECONDS: Final = 24 * 3600.0
 """After this time, the finished nodes are outdated, as when the next monthly roll starts."""

@@ -1,7 +1,7 @@
 """The TLS layer between a client's socket and its HTTP/2 connection.
 
-TLS is optional on the control socket, because file permissions authenticate its clients. swarmctl
-0.2.0 connects without TLS, and so do the clients of `json_calls`.
+TLS is optional on the control socket, because file permissions authenticate its clients. Those that
+connect through SSH use none, and neither do the clients of `json_calls`.
 """
 
 import asyncio

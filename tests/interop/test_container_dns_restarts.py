@@ -19,10 +19,9 @@ from tests.support.network.networks import NetNode, lan
 from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
 from tests.support.servers.docker_engine import IMAGE
-from tests.support.versions.releases import UpgradableNode, check_out, install_release
+from tests.support.versions.releases import UpgradableNode, install_release
 
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(300)]
-RELEASE_0_3 = "824e1bbc"
 ANSWER = "10.9.9.9"
 
 
@@ -76,27 +75,6 @@ def wait_resolves(worker, vip):
 
     wait(resolves, "the virtual IP")
     assert [ANSWER] == query(worker.namespace, EXTERNAL_NAME)
-
-
-def test_upgrade_corrects_a_running_container(cluster):
-    manager, worker = cluster
-    source = check_out(RELEASE_0_3, worker.root / "source")
-    worker.use(install_release(source, worker.root / "old"))
-    vip, pid = deploy(manager, worker), worker.container_pid()
-    with call_in(worker.namespace, socket.socket, socket.AF_INET, socket.SOCK_DGRAM) as udp:
-        udp.setblocking(False)
-
-        def query_on_open_socket():
-            request = dns.message.make_query("db", "A")
-            return dns.query.udp(request, "127.0.0.11", 30, sock=udp).answer[0][0].address
-
-        assert vip != query_on_open_socket()
-        worker.stop()
-        worker.use(install_release(ROOT, worker.root / "new"))
-        worker.run()
-        wait_resolves(worker, vip)
-        assert vip == query_on_open_socket()
-    assert pid == worker.container_pid()
 
 
 def test_names_survive_restarts(cluster):

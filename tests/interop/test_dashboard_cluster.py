@@ -1,4 +1,4 @@
-"""The dashboard of a cluster whose leader runs an older version, in a real Chromium."""
+"""The dashboard of a cluster whose leader runs the previous version, in a real Chromium."""
 
 import shutil
 
@@ -9,7 +9,7 @@ from tests.support.consistency.quorum import host_pids, join_environment, suspen
 from tests.support.nodes.cluster import RealNode
 from tests.support.servers.browser import browser, skip_reason
 from tests.support.servers.dashboard import card, enable_dashboard, open_dashboard, row, wait_text
-from tests.support.versions.releases import UpgradableNode, check_out, install_release
+from tests.support.versions.releases import LAST_RELEASE, UpgradableNode, check_out, install_release
 
 pytestmark = [
     pytest.mark.interop,
@@ -20,15 +20,14 @@ pytestmark = [
 ENGINE = "--engine-addr=supervisor://"
 
 
-def test_leader_without_domains_and_lost_quorum(tmp_path):
+def test_previous_leader_and_lost_quorum(tmp_path):
     with UpgradableNode(ENGINE, "--hostname=old") as old, RealNode(ENGINE) as new:
-        old.use(install_release(check_out("0b20e5c0", old.root / "source"), old.root / "old"))
+        old.use(install_release(check_out(LAST_RELEASE, old.root / "source"), old.root / "old"))
         old.start()
         ctl(old, f"{write_release(tmp_path, 1)} shop")
         enable_dashboard(new)
         new.environment |= join_environment(old)
         new.run()
-        assert "upgrade all managers" in ctl(new, "domain ls", 1).stderr
         with browser() as page:
             open_dashboard(page, new)
             wait_text(page, card("shop"), ".latest", "succeeded$")

@@ -2,7 +2,6 @@
 
 import contextlib
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 
@@ -22,7 +21,7 @@ from tests.support.network.http_traffic import traffic
 from tests.support.network.networks import NetNode, lan
 from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
-from tests.support.versions.releases import check_out, install_release
+from tests.support.versions.releases import LAST_RELEASE, check_out, install_release
 
 NGINX = shutil.which("nginx") or ""
 pytestmark = [pytest.mark.interop, pytest.mark.skipif(not NGINX, reason="not installed: nginx")]
@@ -189,48 +188,13 @@ def test_start_first_update_of_a_single_replica_refuses_no_connection(net, tmp_p
                 wait_all_respond(node, "web", counts)
 
 
-def test_upgrade_adds_virtual_ips_and_rollback_removes_them(net, tmp_path):
-    with UpgradableNetNode(net.host()) as node:
-        node.environment["SWARMD_NETWORKS"] = "auto"
-        old = install_release(check_out("1ac778c", node.root / "source"), node.root / "old")
-        new = install_release(ROOT, node.root / "new")
-        node.use(old)
-        node.start()
-        ctl(node, "network", "create", "app")
-        create(node, "web", "--label=swarmd.port=auto", "-p9000:80", "host", "sh", "-c", SERVE)
-        tasks = task_ids(node, "web")
-
-        node.use(new)
-        restart(node)
-        vips = lambda: inspect(node, "web")["Endpoint"]["VirtualIPs"]  # noqa: E731
-        wait(lambda: all(vip.get("Addr") for vip in vips()), "virtual IPs")
-        assert tasks == task_ids(node, "web")
-        create(node, "proxy", "-p8001:8000", "host", *nginx_command(tmp_path, "web"))
-        urls = [(f"{node.host.address}:8001", "/web")]
-        with traffic(net.host(), urls) as counts:
-            ctl(node, "service", "update", "--force", "web")
-            wait_all_respond(node, "web", counts)
-
-        ctl(node, "service", "rm", "proxy")
-        (new / "remove-network-rules").touch()  # as deploy/install --back does
-        node.use(old)
-        restart(node)
-        state = subprocess.check_output(
-            node.host.enter("sh", "-c", "nft list tables; ip route show table local"), text=True
-        )
-        assert "swarmd-vip" not in state
-        assert "swarmd-ipv6" not in state
-        assert "proto 93" not in state
-        ctl(node, "service", "scale", "web=3")
-        with traffic(net.host(), [(f"{node.host.address}:9000", "/")]) as counts:
-            wait_all_respond(node, "web", counts)
-
-
 @pytest.mark.parametrize("upgraded", ["manager", "worker"])
 def test_half_upgraded_cluster_routes_traffic_in_both_directions(net, upgraded):
     with UpgradableNetNode(net.host()) as manager, UpgradableNetNode(net.host()) as worker:
         nodes = {"manager": manager, "worker": worker}
-        old = install_release(check_out("1ac778c", manager.root / "source"), manager.root / "old")
+        old = install_release(
+            check_out(LAST_RELEASE, manager.root / "source"), manager.root / "old"
+        )
         new = install_release(ROOT, manager.root / "new")
         for role, node in nodes.items():
             node.environment["SWARMD_NETWORKS"] = "auto"

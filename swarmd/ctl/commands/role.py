@@ -194,7 +194,7 @@ async def grant(
     if flags := rules.format_limits(limits):
         if level != Grant.DEPLOYER:
             raise click.UsageError(f"{flags.split()[0]} applies only to the deployer role")
-        if not run_as:  # release 0.4.0 would store it as a viewer's grant
+        if not run_as:
             raise click.UsageError("a deployer needs --run-as, the Unix user of its tasks")
         for item in grants:
             rules.set_limits(item, limits)

@@ -169,11 +169,11 @@ class Operation:
         return [line.text for line in output if line.at >= since]
 
     def _read(self, service: str, **request: Any) -> Program:
-        """Return a service's details, or none if it is gone. 0.6.0 knows only the plain name."""
-        for name in (f"service/{service}", service):
-            with contextlib.suppress(SwarmError):
-                found = self._manager.call("Programs/ListPrograms", names=[name], **request)
-                return ListProgramsResponse(found).programs[0]
+        """Return a service's details, or none if it is gone."""
+        with contextlib.suppress(SwarmError):
+            names = [f"service/{service}"]
+            found = self._manager.call("Programs/ListPrograms", names=names, **request)
+            return ListProgramsResponse(found).programs[0]
         return Program()
 
     def _notify(self, text: str) -> None:

@@ -165,7 +165,7 @@ class NewProgram:
             file = shell_path.lasting_file(Path(literal(self._directory), typed))
             return stored == file and not _has_release(spec)
         directory, name = os.path.split(stored)
-        path = read_variables(spec).get("PATH")  # 0.6.0 stored none
+        path = read_variables(spec).get("PATH")  # a spec that 0.6.0 has stored has none
         return name == typed and (path is None or directory in path.split(":"))
 
     def find_executable(self, path: str | None = None) -> str:

@@ -164,5 +164,5 @@ def _facts(program: Program) -> Iterator[tuple[str, str]]:
             "" if index else "Exits",
             f"{words.clock(event.entry.at)} {words.event_details(event)}",
         )
-    if not details.exits and (failure := state.last_failure):  # before an upgrade
+    if not details.exits and (failure := state.last_failure):  # the journal no longer has it
         yield "Exits", f"{words.clock(failure.at)} {words.brief_error(failure.err)}"

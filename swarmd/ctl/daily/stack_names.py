@@ -24,7 +24,7 @@ def of_directory(directory: Path) -> str:
 
 
 def is_links_name(name: str, directory: Path) -> bool:
-    """Return whether the name comes from a link. 0.7.0 chose no such name."""
+    """Return whether the name comes from a link."""
     return name == of_directory(directory) != of_directory(resolve(directory))
 
 
@@ -108,7 +108,7 @@ def _find_copies(directory: Path, stacks: Mapping[str, str]) -> list[str]:
 
 
 def _has_default_name(stack: str, directory: Path) -> bool:
-    """Include the stacks that 0.7.0 named after the release behind a link."""
+    """Include the stored names of 0.7.0, which are those of the release behind a link."""
     if stack == of_directory(directory):
         return True
     release = of_directory(resolve(directory))

@@ -220,8 +220,6 @@ class Session:
             advice = advise(self.host, messages)
         elif status == _NOT_FOUND:
             advice = "swarmctl is not on the PATH of SSH sessions: link it into /usr/local/bin"
-        elif "No such command 'dial-stdio'" in messages:
-            return "swarmctl on that host is too old for remote access: upgrade swarmd there"
         else:
             advice = (
                 f"`swarmctl dial-stdio` did not start (exit status {status}): check the account's"

@@ -113,7 +113,7 @@ def _final_events(deployment: Deployment) -> Iterator[_Event]:
 def _member_event(deployment: Deployment, member: Deployment.Member) -> _Event:
     if member.change or deployment.action == Deployment.DEPLOY:
         return _Event(_describe_change(member), is_change=True, service=member.name)
-    if member.remark:  # since 0.6.0
+    if member.remark:
         return _Event(f"{member.name} {member.remark}")
     if deployment.action == Deployment.START:
         return _Event(f"{member.name} is not stopped")

@@ -37,7 +37,6 @@ from swarmd.ctl.client.image_digests import keep_digest, pin_images
 from swarmd.ctl.client.objects import ConflictError, Reporter, call_for_kind, wrap_rpc_error
 from swarmd.ctl.client.resolve import display_name, list_all, list_named, list_stack_objects
 from swarmd.ctl.command_line.warning import warn
-from swarmd.ctl.compose.objects import LOCAL_NETWORKS
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.stacks import local_engine, local_images
@@ -416,19 +415,8 @@ def _resolve_payload_ids(spec: api.ServiceSpec, payloads: Mapping[str, Mapping[s
 
 
 def _resolve_network_ids(spec: api.ServiceSpec, existing: Mapping[str, api.Network]) -> None:
-    """Replace network names with IDs.
-
-    Managers of release 0.1.0 neither have nor need the node-local networks, so attachments to those
-    are dropped if the network does not exist.
-    """
-    attachments = [
-        attachment
-        for attachment in spec.task.networks
-        if attachment.target in existing or attachment.target not in LOCAL_NETWORKS
-    ]
-    for attachment in attachments:
+    """Replace network names with IDs."""
+    for attachment in spec.task.networks:
         if attachment.target not in existing:  # removed by another client
             raise NotFoundError("network", attachment.target)
         attachment.target = existing[attachment.target].id
-    del spec.task.networks[:]
-    spec.task.networks.extend(attachments)

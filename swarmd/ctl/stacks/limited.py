@@ -17,7 +17,6 @@ from swarmd.api.settings import kinds, options
 from swarmd.api.settings.spec_defaults import KEEP_VOLUMES
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_stack_objects
-from swarmd.ctl.compose.objects import LOCAL_NETWORKS
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.stacks import deploy
 from swarmd.errors import InvalidArgumentError, PermissionDeniedError
@@ -100,7 +99,7 @@ async def _describe(
             getattr(request, f"{kind}s")[-1].ClearField("data")
         for name in deploy.referenced_names(stack, kind) - objects[kind].keys():
             objects[kind][name] = message(spec={"annotations": {"name": name}})
-    for name in {*stack.networks, *stack.external.get("network", ())} - {*LOCAL_NETWORKS}:
+    for name in {*stack.networks, *stack.external.get("network", ())}:
         objects["network"].setdefault(name, api.Network(id=name))
     existing = await list_stack_objects(control, "service", stack.name)
     offline = settings._replace(resolve_image="never")

@@ -116,7 +116,7 @@ def _compare(client: Any, service: api.Service, tag: str, image: Mapping[str, An
     image_id = recorded if is_same_build(kept, image) else image["Id"]
     if runs.has_schedule(service) or stopping.is_stopped(service.spec):
         return Build(image_id)  # There is no task to replace.
-    # Older managers and agents do not record every build that a task adopts.
+    # The stored service may lack the build that a task has adopted.
     label = f"{anonymous_volumes.SERVICE_LABEL}={service.id}"
     newest_first = client.containers(all=True, filters={"label": [label]})
     used = {item["ImageID"] for item in newest_first if item["State"] == "running"}

@@ -1,19 +1,20 @@
 """Refuse a deployment that would give a service something other than what its files seem to say."""
 
 import asyncio
+import hashlib
 import os
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
 from swarmd import api
+from swarmd.api.protos.revisions_pb2 import GetSecretMatchRequest
 from swarmd.api.runtime import images
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.secret_versions import latest_versions
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.project import LoadContext, Project, load_documents
 from swarmd.ctl.compose.stack import Stack, build_stack
-from swarmd.ctl.stacks import file_variables
 from swarmd.ctl.stacks.sources import Sources
 from swarmd.errors import FailedPreconditionError, SwarmError
 
@@ -76,7 +77,7 @@ async def check_unchanged(
         before, after = getattr(earlier, f"{kind}s"), getattr(stack, f"{kind}s")
         names = [name for name in before if name in after and before[name].data != after[name].data]
         for name, item in (await latest_versions(control, kind, names)).items() if names else ():
-            if await file_variables.has_data(control, item, before[name].data):
+            if await _has_data(control, item, before[name].data):
                 changes.append(f"{kind} {name}")
     if changes:
         cause = f"reading the files as Docker Compose does would change {'; '.join(changes)}"
@@ -107,3 +108,10 @@ def _settings(spec: api.ServiceSpec, *, is_old: bool) -> Iterator[tuple[str, obj
         yield "working_dir", container.dir
         for label, text in sorted({**spec.annotations.labels, **container.labels}.items()):
             yield f"the label {label}", text
+
+
+async def _has_data(control: Control, item: api.Secret | api.Config, data: bytes) -> bool:
+    if isinstance(item, api.Config):
+        return bool(item.spec.data == data)
+    request = GetSecretMatchRequest(secret_id=item.id, sha256=hashlib.sha256(data).digest())
+    return bool((await control.releases.GetSecretMatch(request)).matches)

@@ -365,10 +365,6 @@ def test_host_key_errors_name_the_fix(site: Site):
     [
         ("printf 'Welcome\\nno newline'", ""),
         ("PATH=/nonexistent", "swarmctl is not on the PATH"),
-        (
-            "swarmctl() { echo \"Error: No such command 'dial-stdio'.\" >&2; return 2; }",
-            "too old for remote access",
-        ),
         ("echo Account disabled; exit 3", "Account disabled"),
         ("echo Banner >&2; echo Please login as admin; exit 142", "Please login as admin"),
     ],

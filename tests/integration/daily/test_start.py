@@ -93,6 +93,15 @@ def test_path_changes_only_with_the_command_or_on_request(node, shell, tmp_path)
     assert variables(node, "PATH", "A") == [old, "1"]
 
 
+def test_stored_program_without_a_path_is_not_restarted(node, shell):
+    shell.run("start app -- sleep 1d")
+    assert node.ctl("service", "update", "--env-rm=PATH", "app").returncode == 0
+    pid = process(node).pid
+    assert "Nothing changed" in shell.run("start app -- sleep 1d")
+    assert process(node).pid == pid
+    assert "+ env PATH" in shell.run("start app -- sleep 2d")
+
+
 @pytest.mark.parametrize("sudo_user", ["", getpass.getuser()])
 def test_shell_without_the_environment_does_not_take_it_away(node, shell, tmp_path, sudo_user):
     venv = install(tmp_path / "venv/bin", "sleep", '[ "$KEY" = right ] && exec /bin/sleep "$@"')

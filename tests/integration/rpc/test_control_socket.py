@@ -5,7 +5,6 @@ import contextlib
 import random
 import socket
 
-import grpc
 import pytest
 
 from swarmd.common.clock import SystemClock
@@ -16,9 +15,7 @@ from swarmd.errors import (
 from swarmd.rpc import control_socket
 from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.channel import dial_control
-from swarmd.rpc.channel_options import OPTIONS
 from swarmd.rpc.server import make_server
-from swarmd.security.certificates import NodeCertificates
 from tests.integration.rpc.probe import (
     NOW,
     ROOT,
@@ -81,20 +78,8 @@ async def test_dial_survives_concurrent_certificate_renewal(server, control, mon
 
 @pytest.mark.parametrize("days", [-365, 365])
 async def test_tls_client_connects_while_the_certificate_is_invalid(server, control, days):
-    """swarmctl 0.3.0 trusts the presented certificate, but checks its validity period."""
     server.set_certificates(make_certificates(ROOT, NOW + days * 86400))
-    certificate, _ = await asyncio.to_thread(control_socket._probe_socket, str(control))
-    credentials = grpc.ssl_channel_credentials(certificate)
-    async with grpc.aio.secure_channel(f"unix:{control}", credentials, OPTIONS) as channel:
+    async with await dial_control(control) as channel:
         assert 100 == len(await get_root(channel))
     node_id = await asyncio.to_thread(control_socket.fetch_node_id, control)
     assert SERVER_CERTIFICATES.identity.node_id == node_id
-
-
-async def test_dial_reaches_an_older_manager_with_an_invalid_certificate(
-    server, control, monkeypatch
-):
-    server.set_certificates(make_certificates(ROOT, NOW + 365 * 86400))
-    monkeypatch.setattr(NodeCertificates, "validity_error", lambda *_: "")
-    async with await dial_control(control) as channel:
-        assert 100 == len(await get_root(channel))

@@ -73,14 +73,13 @@ def clock():
 @pytest.fixture
 async def store(clock):
     async with Store(MemoryBackend(), clock) as store:
-        for node_id in ("w", "silent", "old", "docker"):
+        for node_id in ("w", "silent", "docker"):
             node = builders.node(f"host-{node_id}")
             node.id = node_id
             node.description.engine.ClearField("plugins")
             node.description.engine.engine_version = "1"
             if node_id != "docker":
                 node.description.engine.plugins.add(type="Engine", name="supervisord")
-            if node_id in ("w", "silent"):
                 kinds.describe(node.description)
             await store.update(lambda tx, node=node: tx.nodes.create(node))
         yield store
@@ -195,7 +194,6 @@ async def test_node_that_goes_down_fails_open_and_new_calls(client, store):
     ("node_id", "error", "message"),
     [
         ("missing", NotFoundError, "node missing not found"),
-        ("old", UnimplementedError, "host-old runs an older release"),
         ("docker", UnimplementedError, "host-docker runs Docker Engine"),
         ("w", UnimplementedError, "does not support dance"),
     ],

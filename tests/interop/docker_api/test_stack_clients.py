@@ -19,7 +19,7 @@ from tests.interop.net_nodes import UpgradableNetNode, ctl, restart
 from tests.support.network.networks import lan
 from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
-from tests.support.versions.releases import check_out, install_release
+from tests.support.versions.releases import LAST_RELEASE, check_out, install_release
 
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(180)]
 
@@ -129,7 +129,7 @@ def test_stack_imported_from_docker_is_unchanged_for_every_client(net, tmp_path)
 def test_stack_of_the_previous_release_is_unchanged_for_every_client(net):
     with UpgradableNetNode(net.host()) as node:
         node.environment["SWARMD_NETWORKS"] = "auto"
-        source = check_out("824e1bbc", node.root / "source")
+        source = check_out(LAST_RELEASE, node.root / "source")
         node.use(install_release(source, node.root / "old"))
         node.start()
         argv = [

@@ -1,7 +1,6 @@
 """The `swarmctl stack deploy` and `config` commands, which read Compose files."""
 
 import asyncio
-import contextlib
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -33,7 +32,6 @@ from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.options import Options, deployment_options
 from swarmd.ctl.stacks import (
     attempts,
-    file_variables,
     kept_defaults,
     limited,
     linked_paths,
@@ -215,8 +213,6 @@ async def deploy(
     credentials = await _find_credentials(desired) if with_registry_auth else {}
     settings = DeploySettings(prune, credentials, resolve_image, empty_data=empty_data)
     settings = await limited.check(control, desired, settings)
-    with contextlib.suppress(InvalidArgumentError):  # 0.5.0 did not accept these files either
-        _warn(*await file_variables.change_warnings(control, desired, sources.variables()))
     request.directory = as_text(sources.project)
     if dry_run:
         return await rollout.preview(control, desired, settings, members)

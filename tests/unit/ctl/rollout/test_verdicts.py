@@ -8,8 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from swarmd.api import labels, services
+from swarmd.api import services
 from swarmd.api.releases.verdicts import Verdict, evaluate
+from swarmd.api.task_labels import TaskLabel
 from workers.manager.orchestrators.replica_restarts import restart_policy
 
 State = api.TaskState
@@ -162,7 +163,7 @@ def test_daemonizing_program_is_reported():
 
 def test_crash_loop_is_detected_with_truncated_history():
     successor = starting_task()
-    successor.annotations.labels[labels.RESTART_ATTEMPT] = "3"
+    successor.annotations.labels[TaskLabel.RESTART_ATTEMPT.key] = "3"
     assert Verdict.FAILED == verdict(make_service(1), make_task(1, State.FAILED), successor)
 
 

@@ -119,19 +119,6 @@ async def test_update_that_names_an_image_drops_the_record(plane, image):
     assert labels.IMAGE_ID not in plane.service().spec.annotations.labels
 
 
-async def test_older_agent_gets_the_id_of_the_restored_build(plane):
-    for build in (ONE, TWO):
-        await plane.run(web(build))
-
-    def downgrade(node):
-        plugins = node.description.engine.plugins
-        plugins.remove(next(item for item in plugins if item.name == "task.build"))
-
-    await plane.change(plane.node("a"), downgrade)
-    await plane.run(action=Deployment.ROLLBACK)
-    assert ONE == current(plane).spec.container.image
-
-
 async def test_job_avoids_the_build_that_a_rollback_of_its_stack_has_undone(plane):
     job = migration(1)
     job.task.container.image = "app"

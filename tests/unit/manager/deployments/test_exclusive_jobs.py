@@ -50,16 +50,16 @@ async def begin_migration(plane, *, is_job=True, **fields):
     return deployment, task
 
 
-@pytest.mark.parametrize("case", ["lease", "released lease", "drained", "older node", "service"])
+@pytest.mark.parametrize("case", ["lease", "released lease", "drained", "no guard", "service"])
 async def test_migration_that_completes_in_a_partition_runs_once(plane, case):
-    await (plane.connect("b") if case == "older node" else add_guards(plane))
+    await (plane.connect("b") if case == "no guard" else add_guards(plane))
     deployment, task = await begin_migration(plane, is_job=case != "service")
     if case == "released lease":
         await renew(plane, task, "released_task_ids")
     await plane.disconnect(task.node_id)
     if case == "drained":
         await change_node(plane, task.node_id, spec={"availability": "DRAIN"})
-    await plane.wait(200 if case == "older node" else 40)
+    await plane.wait(200 if case == "no guard" else 40)
     assert "outcome unknown until the node returns" in plane.get(task).status.err
     plane.slow.clear()
     await plane.connect(task.node_id)
