@@ -1,8 +1,8 @@
 """Typed access to the state that is stored as the text of a status.
 
-Docker Engine and older releases pass unknown fields of a task on only as text, and older releases
-match on that text. The strings in this module are therefore a wire format and must not change. No
-other module matches on a status message.
+Docker Engine passes unknown fields of a task on only as text, and tasks are stored with that text.
+The strings in this module are therefore a wire format and must not change. No other module matches
+on a status message.
 """
 
 import re
@@ -17,7 +17,7 @@ _LOCAL_RESTARTS: Final = re.compile(r" ?\(local restarts: ([0-9]{1,9})\)")
 _RESTART_NOTICE: Final = ": restart "
 _BEFORE_OUTPUT: Final = re.compile(
     r"(?:health checks failed in a row|unhealthy container)(?=: )|(?=; (?:last status|output): )"
-    r'|expanding (?:env "[^="]*|map entry "[^"]*")(?==)'  # releases before 0.4.0 quote the value
+    r'|expanding (?:env "[^="]*|map entry "[^"]*")(?==)'  # a stored status can quote the value
 )
 _PREREQUISITES: Final = ("command", "dir", "user", "groups", "env-file", "path", "sandbox")
 
@@ -144,7 +144,7 @@ class TaskCondition(_Condition):
     STOPPING = "message", "stopping for node shutdown"
     """The task still runs, but must no longer receive requests."""
     TERMINATING = "message", "terminating ({})", r"terminating \(([^)]*)\)"
-    """Like STOPPING, for any other `StopReason`. Older agents read STOPPING as a node shutdown."""
+    """Like STOPPING, for any other `StopReason`."""
     UNHEALTHY = "message", "{} (unhealthy)"
     """The task fails its health check, and keeps running because its health action is withdraw."""
     STOPPED_BY_SHUTDOWN = "message", "stopped by node shutdown"

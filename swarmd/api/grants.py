@@ -7,10 +7,7 @@ from swarmd import api
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.releases.equivalence import keep_stored_form
 from swarmd.api.runtime import images
-from swarmd.api.settings import kinds
-from swarmd.errors import FailedPreconditionError
 
-LIMITS_FEATURE: Final = "grant.limits"
 LIMITS_FORMAT: Final = 1
 WILDCARD: Final = "*"
 
@@ -24,18 +21,10 @@ def role_of(grant: Grant) -> Grant.Role.ValueType:
 def set_limits(grant: Grant, limits: Grant.Limits) -> None:
     """Add limits to a deployer's grant.
 
-    Its role field becomes VIEWER, so that a release that cannot enforce them allows no changes.
+    Such a grant is stored with the role VIEWER, and `role_of` checks the format of its limits.
     """
     grant.limits.CopyFrom(limits)
     grant.limits.format, grant.role = LIMITS_FORMAT, Grant.VIEWER
-
-
-def outdated_error(managers: Iterable[api.Node]) -> FailedPreconditionError:
-    hosts = ", ".join(sorted(node.description.hostname or node.id for node in managers))
-    return FailedPreconditionError(
-        f"a grant with limits or a stack prefix needs swarmd {kinds.SINCE[LIMITS_FEATURE]} on every"
-        f" manager: upgrade {hosts}"
-    )
 
 
 def covers(scope: str, stack: str) -> bool:

@@ -23,7 +23,7 @@ ENV_FILE_NAMES: Final = "swarmd.env-file-names"
 OMITTED_FILES: Final = "artifact.swarmd.omitted-files"
 """On a service: a JSON list of the secrets and env files that its artifact leaves out.
 
-It is outside the reserved prefix, under which older managers refuse a deployer's unknown labels.
+It is outside the reserved prefix, under which managers of 0.8.0 refuse a deployer's unknown labels.
 """
 
 FILES_NODE: Final = "swarmd.files-node"

@@ -103,7 +103,7 @@ def data_path_address(node: api.Node) -> str:
 
 
 def source_addresses(node: api.Node) -> list[str]:
-    """Return the possible sources of a node's overlay traffic. 0.2.0 reports only its subnets."""
+    """Return the possible sources of a node's overlay traffic, or else its subnets."""
     return plugin_names(node, HOST_ADDRESS) or plugin_names(node, HOST_SUBNET)
 
 

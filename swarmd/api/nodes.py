@@ -18,8 +18,9 @@ SSH_ADDRESS: Final = "swarmd.ssh"
 """The node label with the `ssh://` address at which `swarmctl node roll` logs in."""
 REBOOTING: Final = "swarmd.rebooting"
 """The node label that `swarmctl node roll --reboot` sets. Its value is the earlier availability."""
-REBOOT_FEATURE: Final = "node.reboot"
-"""The key in `kinds.SINCE` of the managers that act on that label."""
+_ADDED_BY_PREVIOUS: Final = "task.build"
+"""A name that nodes advertise since the previous version. See `kinds.describe`."""
+OUTDATED: Final = "swarmd is older than 0.8.0, so the node gets no new tasks: upgrade it"
 
 
 def is_ready(node: api.Node | None) -> bool:
@@ -126,6 +127,12 @@ def is_foreign(node: api.Node) -> bool:
     return not any(plugin.type in ("Engine", "Store") for plugin in node.description.engine.plugins)
 
 
+def is_outdated(node: api.Node) -> bool:
+    """Return whether the node is connected, and runs a swarmd older than the previous version."""
+    names = (plugin.name for plugin in node.description.engine.plugins if plugin.type == "Store")
+    return is_ready(node) and not is_foreign(node) and _ADDED_BY_PREVIOUS not in names
+
+
 def has_engine(node: api.Node, engine: str) -> bool:
     """Return whether a swarmd node advertises this kind of engine."""
     plugins = node.description.engine.plugins
@@ -157,7 +164,7 @@ def why_unavailable(node: api.Node) -> str:
     if is_paused(node):
         return "paused"
     if is_ready(node):
-        return ""
+        return OUTDATED if is_outdated(node) else ""
     state = enum_name(api.NodeStatus.State, node.status.state).lower()
     return f"{state}: {node.status.message}" if node.status.message else state
 

@@ -20,8 +20,6 @@ AUTO_LOG_MARK: Final = "---supervisor-"
 """Part of the name of an AUTO log, by which supervisord also recognizes and deletes it."""
 ENDPOINT: Final = "endpoint"
 """The name of the endpoint's service within its stack."""
-FEATURE: Final = "stack.gate"
-"""Advertised by the nodes that keep the order, and let a stack's gate hold its tasks."""
 START_OPERATION: Final = "start-stack"
 """The node call that starts a stopped stack. Its request is the stack's name."""
 

@@ -56,7 +56,7 @@ def impairment(task: api.Task, node: api.Node | None = None) -> Impairment | Non
     reason = conditions.stop_reason(status)
     if reason in (StopReason.UNHEALTHY, StopReason.WATCHDOG):
         return Impairment.UNHEALTHY
-    if reason or not is_wanted_job(task):  # Docker Engine and 0.4.0 report no reason
+    if reason or not is_wanted_job(task):  # Docker Engine reports no reason
         return Impairment.TERMINATING
     return Impairment.UNHEALTHY if conditions.is_unhealthy(status) else None
 
@@ -126,8 +126,8 @@ def is_unreachable(task: api.Task) -> bool:
 def mark_stopped_by_shutdown(status: api.TaskStatus, task_id: str) -> None:
     """Turn the status into an agent's report that a node shutdown stopped the task.
 
-    It is sent as a lost-engine failure, which older managers restart without counting an attempt.
-    Current managers store it as SHUTDOWN.
+    It is sent as a lost-engine failure, which Docker's managers restart. swarmd's managers store
+    it as SHUTDOWN.
     """
     status.state = _FAILED
     TaskCondition.STOPPED_BY_SHUTDOWN.write(status)

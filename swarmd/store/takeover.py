@@ -20,7 +20,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple, TypeVar
 
 from swarmd import api
-from swarmd.api import defaults, labels, tasks, times
+from swarmd.api import defaults, labels, nodes, tasks, times
 from swarmd.api.nodes import manager_node
 from swarmd.api.protos.data_pb2 import DataStamp, ReplicaData
 from swarmd.api.protos.node_loss_pb2 import Lease
@@ -28,7 +28,7 @@ from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.replicas.sources import by_service
 from swarmd.api.runtime import data_stamps, replica_data
-from swarmd.api.settings import kinds, options
+from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.errors import CorruptStateError
 from swarmd.store import restored_runs
@@ -219,7 +219,7 @@ def _distrust_data(tx: _Transaction, version: int, local_id: str) -> None:
     """Keep the cluster from repeating a first start or a step of a move."""
     for obj in list(tx.objects.values()):
         if isinstance(obj, api.Node):
-            if obj.id == local_id or kinds.reads(obj, replica_data.KIND):
+            if obj.id == local_id or not nodes.is_foreign(obj):
                 obj.unreported_since = version
                 tx.put("node", obj)
         elif isinstance(obj, ReplicaData):

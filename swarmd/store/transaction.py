@@ -29,7 +29,6 @@ from swarmd.api.protos.stats_pb2 import JobSuccess
 from swarmd.api.settings import kinds
 from swarmd.errors import (
     AlreadyExistsError,
-    FailedPreconditionError,
     NameConflictError,
     NotFoundError,
     OutOfSequenceError,
@@ -161,14 +160,14 @@ class WriteTable(ReadTable[M]):
     def create(self, new: M) -> M:
         """Add an object that already has an ID. The caller must not modify it afterwards.
 
-        Raises NameConflictError, AlreadyExistsError if the ID is in use, or FailedPreconditionError
-        if a manager is too old to read this kind.
+        Raises NameConflictError, AlreadyExistsError if the ID is in use, or the error of
+        `check_readable` for a new kind.
         """
         assert new.id, "the caller must set the object's ID"
         if self.get(new.id) is not None:
             message = f"{self._kind.name} {new.id} already exists"
             raise AlreadyExistsError(message)
-        if kinds.is_new(self._kind.name):
+        if self._kind.name in kinds.SINCE:
             self._tx.check_readable(self._kind.name)
         self._claim_name(new, None)
         self._tx.stamp(new.meta, created=True)
@@ -375,15 +374,8 @@ class WriteTx(ReadTx):
             meta.created_at.CopyFrom(self._now.updated_at)
 
     def check_readable(self, kind: str) -> None:
-        """Raise FailedPreconditionError if any manager is too old to read this kind."""
-        managers = self.nodes.find(queries.role(api.NodeRole.MANAGER))
-        outdated = kinds.unaware(kind, managers)
-        if outdated:
-            hosts = ", ".join(sorted(node.description.hostname or node.id for node in outdated))
-            name = "data inventory" if kind == "data" else kind.replace(".", "'s ")
-            raise FailedPreconditionError(
-                f"a {name} needs swarmd {kinds.SINCE[kind]} on every manager: upgrade {hosts}"
-            )
+        """Raise unless every manager supports this entry of `kinds.SINCE`."""
+        kinds.check_readable(kind, self.nodes.find(queries.role(api.NodeRole.MANAGER)))
 
     def set_with_undo(self, mapping: dict[Any, Any], key: Any, value: Any) -> None:
         """Set a key and record its previous value for rollback."""

@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from swarmd.api import labels
+from swarmd.api.task_labels import TaskLabel
 from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
 from tests.support.versions.releases import (
@@ -39,7 +39,7 @@ def test_service_from_0_2_0_restarts_at_once_and_keeps_its_pin():
         os.kill(*before.values(), signal.SIGKILL)
         running = node.wait_running(db, 1, exclude=before)
         (task,) = (task for task in node.tasks(db) if task.id in running)
-        assert float(task.annotations.labels[labels.RESTART_DELAY]) == 0
+        assert float(task.annotations.labels[TaskLabel.RESTART_DELAY.key]) == 0
         ctl("service update -d --pin db")
 
         switch_release(node, old)

@@ -28,7 +28,7 @@ def _find_scheduled_run(service: api.Service, now: float) -> float | str:
 
     try:
         schedule = schedules.read(service.spec)
-    except InvalidArgumentError:  # an older manager accepted an invalid schedule
+    except InvalidArgumentError:  # an early release has stored an invalid schedule
         return "never"
     if schedule is None:
         return ""

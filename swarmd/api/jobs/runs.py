@@ -1,8 +1,7 @@
 """The run state of a scheduled job, stored in its service object.
 
-The result of the last run is stored in the update status, which Docker clients display and 0.1.0
-managers preserve. The job status contains the run number and the time up to which the schedule has
-been processed.
+The result of the last run is stored in the update status, which Docker clients display. The job
+status contains the run number and the time up to which the schedule has been processed.
 
 Functions that modify a service do so in place, so callers must pass their own copy.
 """
@@ -131,7 +130,7 @@ def overdue_at(service: api.Service) -> float | None:
     """Return when two scheduled runs in a row will have found an unfinished run."""
     try:
         schedule = read(service.spec) if has_schedule(service) and is_running(service) else None
-    except InvalidArgumentError:  # an older manager accepted it
+    except InvalidArgumentError:  # an early release has stored it
         return None
     if schedule is None or schedule.paused:
         return None

@@ -26,7 +26,7 @@ class Reason(StrEnum):
     DRAIN = "drain"
     RESTART = "restart"
     MEMORY = "memory"
-    """A restart for memory. `reason` reports it as a restart, as earlier releases do."""
+    """A restart for memory. `reason` reports it as a restart."""
     REBALANCE = "rebalance"
 
 

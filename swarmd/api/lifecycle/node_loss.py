@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING, Final
 
 from swarmd import api
-from swarmd.api import labels, services, tasks, times
+from swarmd.api import labels, nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.settings import options
 from swarmd.api.settings.option_types import NodeLoss
@@ -12,10 +12,6 @@ from swarmd.api.task_labels import TaskLabel
 if TYPE_CHECKING:
     from swarmd.api.protos.node_loss_pb2 import Pause
 
-PROBE_FEATURE: Final = "node.probe"
-"""The key in `kinds.SINCE` of the nodes that answer the leader's probe requests."""
-JOB_FEATURE: Final = "service.migration"
-"""The key in `kinds.SINCE` of the managers that grant the default leases of jobs."""
 JOB_GUARD: Final = api.PluginDescription(type="Store", name="node.job-guard")
 """Advertised by a node that can stop any of its jobs at the end of a default lease."""
 KILL_SECONDS: Final = 2.0
@@ -97,7 +93,7 @@ def runs_without_lease(task: api.Task, node: api.Node | None) -> bool:
     """Return whether the task may be running and would continue if its node were disconnected."""
     if node is None or not tasks.is_assigned(task):
         return False
-    return not (lease_seconds(task) and options.is_supported(_OPTION, node))
+    return not lease_seconds(task) or nodes.is_foreign(node)
 
 
 def describe_pause(pause: "Pause", now: float) -> str:

@@ -13,7 +13,6 @@ from typing import Final
 from swarmd import api
 from swarmd.api import labels, networks
 from swarmd.api.runtime import images
-from swarmd.api.settings import kinds
 
 _INTERFACE: Final = re.compile(r"[A-Za-z][\w.@-]{0,14}", re.ASCII)
 _PROTOCOLS: Final = {number: name.lower() for name, number in api.PortConfig.Protocol.items()}
@@ -146,28 +145,15 @@ def bind_warnings(spec: api.ServiceSpec, nodes: Iterable[api.Node]) -> Iterator[
         if plugin.type == networks.HOST_SUBNET
     ]
     has_engines = any(map(networks.has_docker_overlay, node_list))
-    outdated = ", ".join(
-        sorted(node.description.hostname or node.id for node in node_list if _is_outdated(node))
-    )
     is_container = not images.is_host(spec.task.container.image)
     if has_engines and is_container and spec.annotations.labels.get(labels.DOMAINS):
         yield f"Docker Engine nodes open the port for {labels.DOMAINS} on all addresses"
     for port, binding in restricted(spec.annotations).items():
-        if outdated and not is_container:
-            yield (
-                f"the target of port {port} is not restricted to {binding} on {outdated}:"
-                " upgrade swarmd there, or configure the address in the program"
-            )
         if not hosts or _INTERFACE.fullmatch(binding):
             continue
         address = ipaddress.IPv4Address(binding)
         if not (address.is_loopback or any(address in host for host in hosts)):
             yield f"port {port} is not open on any node: no node is on a network with {binding}"
-
-
-def _is_outdated(node: api.Node) -> bool:
-    """Return whether the node is older than 0.4.0, which added both the filter and sandboxes."""
-    return networks.NODES in networks.drivers(node) and not kinds.reads(node, "service.sandbox")
 
 
 def addresses(where: str, own: Mapping[str, Collection[str]]) -> Iterable[str]:

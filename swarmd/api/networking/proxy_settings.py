@@ -1,18 +1,14 @@
 """The settings of the HTTPS proxy, and their validation."""
 
 import ipaddress
-from collections.abc import Iterable
 from typing import Final
 from urllib.parse import urlsplit
 
 from swarmd import api
-from swarmd.api import nodes
 from swarmd.api.networking.domain_names import parse_name
 from swarmd.api.protos.proxy_pb2 import ProxySettings
 from swarmd.api.scheduling import constraints
-from swarmd.api.settings import kinds
-from swarmd.api.settings.options import ROUTING_FEATURE
-from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.errors import InvalidArgumentError
 
 ID: Final = "proxy"
 """The kind and the ID of the stored settings."""
@@ -54,20 +50,6 @@ def conflicting_port(endpoint: api.EndpointSpec) -> int:
         ),
         0,
     )
-
-
-def check_nodes(cluster: Iterable[api.Node], subject: str, feature: str = ROUTING_FEATURE) -> None:
-    """Raise FailedPreconditionError if a running node would ignore a feature of the proxy."""
-    hosts = sorted(
-        node.description.hostname or node.id
-        for node in cluster
-        if kinds.reads(node, ID) and not (kinds.reads(node, feature) or nodes.is_down(node))
-    )
-    if hosts:
-        raise FailedPreconditionError(
-            f"{subject} needs swarmd {kinds.SINCE[feature]} on every node: upgrade"
-            f" {', '.join(hosts)}"
-        )
 
 
 def validate(settings: ProxySettings) -> None:

@@ -8,14 +8,11 @@ from swarmd.api.networking import listening
 from swarmd.api.nodes import has_engine
 from swarmd.api.runtime import images
 from swarmd.api.scheduling.engines import EngineKind
-from swarmd.api.settings import kinds
 
 
 def drivers(nodes: Sequence[api.Node]) -> frozenset[str]:
-    """Return the usable overlay drivers. swarmd's own needs support from every manager."""
-    offered = frozenset(driver for node in nodes for driver in networks.overlay_drivers(node))
-    managers = [node for node in nodes if node.role == api.NodeRole.MANAGER]
-    return offered - {networks.NODES} if kinds.unaware("network.carrier", managers) else offered
+    """Return the overlay drivers that any of the nodes offers."""
+    return frozenset(driver for node in nodes for driver in networks.overlay_drivers(node))
 
 
 def is_available(spec: api.ServiceSpec, nodes: Sequence[api.Node]) -> bool:

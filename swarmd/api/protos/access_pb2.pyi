@@ -22,8 +22,6 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class Grant(_message.Message):
-    """Stored since release 0.4.0."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     class _Role:
@@ -69,7 +67,7 @@ class Grant(_message.Message):
 
     @_typing.final
     class Limits(_message.Message):
-        """Further rules for a deployer. Stored since release 0.5.0."""
+        """Further rules for a deployer."""
 
         DESCRIPTOR: _descriptor.Descriptor
 
@@ -150,7 +148,7 @@ class Grant(_message.Message):
     """Exactly one of user and group is set."""
     group: _builtins.str
     role: Global___Grant.Role.ValueType
-    """A deployer's grant with limits is stored with VIEWER, which is all that release 0.4.0 allows it."""
+    """A deployer's grant with limits is stored with VIEWER."""
     stack: _builtins.str
     """A name, a prefix that is followed by "*", or empty for the whole cluster."""
     @_builtins.property

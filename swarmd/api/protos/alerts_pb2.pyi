@@ -50,7 +50,7 @@ class Alert(_message.Message):
     count: _builtins.int
     """The number of occurrences that the alert stands for."""
     severity: _builtins.str
-    """critical or warning. A resolution has that of the alert that it ends. Empty before 0.7.0."""
+    """critical or warning. A resolution has that of the alert that it ends."""
     replaced_severity: _builtins.str
     """The severity of the topic's previous alert, if that one is still firing and had another."""
     @_builtins.property
@@ -184,7 +184,7 @@ class AlertDelivery(_message.Message):
     target: _builtins.str
     """webhook or command"""
     topic: _builtins.str
-    """The ID of the alert's topic. Empty if 0.3.0 queued the alert."""
+    """The ID of the alert's topic. It can be empty."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property

@@ -390,28 +390,7 @@ Global___ResolveArtifactResponse: _TypeAlias = ResolveArtifactResponse  # noqa: 
 class ListRetainedRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
-    @_typing.final
-    class LinksEntry(_message.Message):
-        DESCRIPTOR: _descriptor.Descriptor
-
-        KEY_FIELD_NUMBER: _builtins.int
-        VALUE_FIELD_NUMBER: _builtins.int
-        key: _builtins.str
-        value: _builtins.str
-        def __init__(
-            self,
-            *,
-            key: _builtins.str = ...,
-            value: _builtins.str = ...,
-        ) -> None: ...
-        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
-        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-        def WhichOneof(self, oneof_group: _Never) -> None: ...
-
     NAMES_FIELD_NUMBER: _builtins.int
-    LINKS_FIELD_NUMBER: _builtins.int
     IMAGES_FIELD_NUMBER: _builtins.int
     LIST_SPARE_FIELD_NUMBER: _builtins.int
     BUILDS_FIELD_NUMBER: _builtins.int
@@ -421,10 +400,6 @@ class ListRetainedRequest(_message.Message):
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Digests and release names."""
-
-    @_builtins.property
-    def links(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """The release that the node links to, by the name of a service that is not running there."""
 
     @_builtins.property
     def images(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -442,7 +417,6 @@ class ListRetainedRequest(_message.Message):
         self,
         *,
         names: _abc.Iterable[_builtins.str] | None = ...,
-        links: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         images: _abc.Iterable[_builtins.str] | None = ...,
         list_spare: _builtins.bool = ...,
         builds: _abc.Iterable[_builtins.str] | None = ...,
@@ -450,7 +424,7 @@ class ListRetainedRequest(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["builds", b"builds", "images", b"images", "links", b"links", "list_spare", b"list_spare", "names", b"names", "service_ids", b"service_ids"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["builds", b"builds", "images", b"images", "list_spare", b"list_spare", "names", b"names", "service_ids", b"service_ids"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -461,7 +435,6 @@ class ListRetainedResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     NAMES_FIELD_NUMBER: _builtins.int
-    OBSOLETE_LINKS_FIELD_NUMBER: _builtins.int
     UNUSED_IMAGES_FIELD_NUMBER: _builtins.int
     SPARE_FIELD_NUMBER: _builtins.int
     RECORDED_BUILDS_FIELD_NUMBER: _builtins.int
@@ -470,24 +443,18 @@ class ListRetainedResponse(_message.Message):
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
-    def obsolete_links(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The services in `links` that were removed, or that now run another release elsewhere."""
-
-    @_builtins.property
     def unused_images(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Those of `images` that the node may remove. Managers before 0.5.0 return none."""
+        """Those of `images` that the node may remove."""
 
     @_builtins.property
     def spare(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The retained names and images that the node can build or fetch again, in the order in which it
-        should delete them. Managers before 0.6.0 return none.
+        should delete them.
         """
 
     @_builtins.property
     def recorded_builds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Those of `builds` that a revision has recorded, and those that the node need not keep. Managers
-        before 0.8.0 return neither.
-        """
+        """Those of `builds` that a revision has recorded, and those that the node need not keep."""
 
     @_builtins.property
     def unused_builds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
@@ -499,7 +466,6 @@ class ListRetainedResponse(_message.Message):
         self,
         *,
         names: _abc.Iterable[_builtins.str] | None = ...,
-        obsolete_links: _abc.Iterable[_builtins.str] | None = ...,
         unused_images: _abc.Iterable[_builtins.str] | None = ...,
         spare: _abc.Iterable[_builtins.str] | None = ...,
         recorded_builds: _abc.Iterable[_builtins.str] | None = ...,
@@ -508,7 +474,7 @@ class ListRetainedResponse(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "obsolete_links", b"obsolete_links", "recorded_builds", b"recorded_builds", "removed_service_ids", b"removed_service_ids", "spare", b"spare", "unused_builds", b"unused_builds", "unused_images", b"unused_images"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "recorded_builds", b"recorded_builds", "removed_service_ids", b"removed_service_ids", "spare", b"spare", "unused_builds", b"unused_builds", "unused_images", b"unused_images"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

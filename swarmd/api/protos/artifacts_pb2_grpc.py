@@ -5,7 +5,7 @@ import warnings
 
 from swarmd.api.protos import artifacts_pb2 as swarmd_dot_api_dot_protos_dot_artifacts__pb2
 
-GRPC_GENERATED_VERSION = '1.86.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -123,7 +123,7 @@ class ArtifactsServicer:
         raise NotImplementedError('Method not implemented!')
 
     def FreeUploads(self, request, context):
-        """Deletes old uploads from this manager's disk, if that makes enough room. Since 0.6.0.
+        """Deletes old uploads from this manager's disk, if that makes enough room.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -440,7 +440,7 @@ class ArtifactRetentionServicer:
         raise NotImplementedError('Method not implemented!')
 
     def DiscardUpload(self, request, context):
-        """Marks an upload as deleted in the history, unless it must be kept. Since 0.6.0.
+        """Marks an upload as deleted in the history, unless it must be kept.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -45,7 +45,7 @@ class ArtifactsStub:
     ListUploads: _grpc.UnaryUnaryMultiCallable[_artifacts_pb2.ListUploadsRequest, _artifacts_pb2.ListUploadsResponse]
     """Lists the uploads that the cluster needs, and asks every manager for its copies."""
     FreeUploads: _grpc.UnaryUnaryMultiCallable[_artifacts_pb2.SpaceRequest, _artifacts_pb2.FreeUploadsResponse]
-    """Deletes old uploads from this manager's disk, if that makes enough room. Since 0.6.0."""
+    """Deletes old uploads from this manager's disk, if that makes enough room."""
     Resolve: _grpc.UnaryStreamMultiCallable[_artifacts_pb2.ResolveArtifactRequest, _artifacts_pb2.ResolveArtifactResponse]
     """Computes the digest of a URL's content. Clients cannot, because they cannot read secrets."""
 
@@ -66,7 +66,7 @@ class ArtifactsAsyncStub(ArtifactsStub):
     ListUploads: _aio.UnaryUnaryMultiCallable[_artifacts_pb2.ListUploadsRequest, _artifacts_pb2.ListUploadsResponse]  # type: ignore[assignment]
     """Lists the uploads that the cluster needs, and asks every manager for its copies."""
     FreeUploads: _aio.UnaryUnaryMultiCallable[_artifacts_pb2.SpaceRequest, _artifacts_pb2.FreeUploadsResponse]  # type: ignore[assignment]
-    """Deletes old uploads from this manager's disk, if that makes enough room. Since 0.6.0."""
+    """Deletes old uploads from this manager's disk, if that makes enough room."""
     Resolve: _aio.UnaryStreamMultiCallable[_artifacts_pb2.ResolveArtifactRequest, _artifacts_pb2.ResolveArtifactResponse]  # type: ignore[assignment]
     """Computes the digest of a URL's content. Clients cannot, because they cannot read secrets."""
 
@@ -126,7 +126,7 @@ class ArtifactsServicer(metaclass=_abc_1.ABCMeta):
         request: _artifacts_pb2.SpaceRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_artifacts_pb2.FreeUploadsResponse, _abc.Awaitable[_artifacts_pb2.FreeUploadsResponse]]:
-        """Deletes old uploads from this manager's disk, if that makes enough room. Since 0.6.0."""
+        """Deletes old uploads from this manager's disk, if that makes enough room."""
 
     @_abc_1.abstractmethod
     def Resolve(
@@ -146,7 +146,7 @@ class ArtifactRetentionStub:
     ListRetained: _grpc.UnaryUnaryMultiCallable[_artifacts_pb2.ListRetainedRequest, _artifacts_pb2.ListRetainedResponse]
     """Returns those of a node's cache entries that a retained revision of a service needs."""
     DiscardUpload: _grpc.UnaryUnaryMultiCallable[_artifacts_pb2.DiscardUploadRequest, _artifacts_pb2.DiscardUploadResponse]
-    """Marks an upload as deleted in the history, unless it must be kept. Since 0.6.0."""
+    """Marks an upload as deleted in the history, unless it must be kept."""
 
 @_typing.type_check_only
 class ArtifactRetentionAsyncStub(ArtifactRetentionStub):
@@ -154,7 +154,7 @@ class ArtifactRetentionAsyncStub(ArtifactRetentionStub):
     ListRetained: _aio.UnaryUnaryMultiCallable[_artifacts_pb2.ListRetainedRequest, _artifacts_pb2.ListRetainedResponse]  # type: ignore[assignment]
     """Returns those of a node's cache entries that a retained revision of a service needs."""
     DiscardUpload: _aio.UnaryUnaryMultiCallable[_artifacts_pb2.DiscardUploadRequest, _artifacts_pb2.DiscardUploadResponse]  # type: ignore[assignment]
-    """Marks an upload as deleted in the history, unless it must be kept. Since 0.6.0."""
+    """Marks an upload as deleted in the history, unless it must be kept."""
 
 class ArtifactRetentionServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -171,6 +171,6 @@ class ArtifactRetentionServicer(metaclass=_abc_1.ABCMeta):
         request: _artifacts_pb2.DiscardUploadRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_artifacts_pb2.DiscardUploadResponse, _abc.Awaitable[_artifacts_pb2.DiscardUploadResponse]]:
-        """Marks an upload as deleted in the history, unless it must be kept. Since 0.6.0."""
+        """Marks an upload as deleted in the history, unless it must be kept."""
 
 def add_ArtifactRetentionServicer_to_server(servicer: ArtifactRetentionServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

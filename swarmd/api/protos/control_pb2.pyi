@@ -2267,7 +2267,7 @@ class UpdateServiceRequest(_message.Message):
     service_id: _builtins.str
     rollback: Global___UpdateServiceRequest.Rollback.ValueType
     all_at_once: _builtins.bool
-    """Ignore the spec's parallelism and delay in this update. Managers before 0.5.0 ignore the field."""
+    """Ignore the spec's parallelism and delay in this update."""
     @_builtins.property
     def service_version(self) -> _types_pb2.Version: ...
     @_builtins.property

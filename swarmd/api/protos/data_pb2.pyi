@@ -103,7 +103,7 @@ class DataStamp(_message.Message):
     USED_AT_FIELD_NUMBER: _builtins.int
     FILLED_FIELD_NUMBER: _builtins.int
     id: _builtins.str
-    """The same for all copies. Empty if the node is older than 0.6.0."""
+    """The same for all copies. Empty for a directory that has no stamp yet."""
     generation: _builtins.int
     """Increases with each move, and each time that an operator chooses a copy."""
     used_at: _builtins.int
@@ -319,7 +319,7 @@ class ReportDataRequest(_message.Message):
 
     @_builtins.property
     def copies(self) -> _containers.MessageMap[_builtins.str, Global___DataCopy]:
-        """Since 0.6.0: the details of those, and of the directories that have only a stamp."""
+        """The details of those, and of the directories that have only a stamp."""
 
     def __init__(
         self,

@@ -25,8 +25,6 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class Deployment(_message.Message):
-    """Stored since release 0.4.0."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     class _Action:
@@ -540,7 +538,7 @@ class StartOperationRequest(_message.Message):
     id: _builtins.str
     """As in StartDeploymentRequest."""
     action: Global___Deployment.Action.ValueType
-    """STOP, START or RESTART, or since 0.7.0 SERVICE_CHANGE with a spec."""
+    """STOP, START or RESTART, or SERVICE_CHANGE with a spec."""
     timeout_seconds: _builtins.float
     all_at_once: _builtins.bool
     """RESTART: ignore the parallelism and delay of updates."""

@@ -5,7 +5,7 @@ import warnings
 
 from swarmd.api.protos import deployments_pb2 as swarmd_dot_api_dot_protos_dot_deployments__pb2
 
-GRPC_GENERATED_VERSION = '1.86.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -92,21 +92,21 @@ class DeploymentsServicer:
         raise NotImplementedError('Method not implemented!')
 
     def StartOperation(self, request, context):
-        """Stops, starts or restarts stacks, services and replicas. Since 0.6.0.
+        """Stops, starts or restarts stacks, services and replicas.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AwaitChanges(self, request, context):
-        """Starts an operation that decides the outcome of changes which the client has made. Since 0.7.0.
+        """Starts an operation that decides the outcome of changes which the client has made.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def StartRemoval(self, request, context):
-        """Removes stacks and services, with dependents first. Since 0.7.0.
+        """Removes stacks and services, with dependents first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -34,11 +34,11 @@ class DeploymentsStub:
     StartDeployment: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.StartDeploymentRequest, _deployments_pb2.StartDeploymentResponse]
     """Starts a deployment, unless another one or a running migration is in the way."""
     StartOperation: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.StartOperationRequest, _deployments_pb2.StartDeploymentResponse]
-    """Stops, starts or restarts stacks, services and replicas. Since 0.6.0."""
+    """Stops, starts or restarts stacks, services and replicas."""
     AwaitChanges: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.AwaitChangesRequest, _deployments_pb2.StartDeploymentResponse]
-    """Starts an operation that decides the outcome of changes which the client has made. Since 0.7.0."""
+    """Starts an operation that decides the outcome of changes which the client has made."""
     StartRemoval: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.StartRemovalRequest, _deployments_pb2.StartDeploymentResponse]
-    """Removes stacks and services, with dependents first. Since 0.7.0."""
+    """Removes stacks and services, with dependents first."""
     GetDeploymentCheck: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.GetDeploymentCheckRequest, _deployments_pb2.GetDeploymentCheckResponse]
     """Fails with everything in a planned deployment that the caller's roles do not allow, or
     with a domain that the stack cannot have.
@@ -58,11 +58,11 @@ class DeploymentsAsyncStub(DeploymentsStub):
     StartDeployment: _aio.UnaryUnaryMultiCallable[_deployments_pb2.StartDeploymentRequest, _deployments_pb2.StartDeploymentResponse]  # type: ignore[assignment]
     """Starts a deployment, unless another one or a running migration is in the way."""
     StartOperation: _aio.UnaryUnaryMultiCallable[_deployments_pb2.StartOperationRequest, _deployments_pb2.StartDeploymentResponse]  # type: ignore[assignment]
-    """Stops, starts or restarts stacks, services and replicas. Since 0.6.0."""
+    """Stops, starts or restarts stacks, services and replicas."""
     AwaitChanges: _aio.UnaryUnaryMultiCallable[_deployments_pb2.AwaitChangesRequest, _deployments_pb2.StartDeploymentResponse]  # type: ignore[assignment]
-    """Starts an operation that decides the outcome of changes which the client has made. Since 0.7.0."""
+    """Starts an operation that decides the outcome of changes which the client has made."""
     StartRemoval: _aio.UnaryUnaryMultiCallable[_deployments_pb2.StartRemovalRequest, _deployments_pb2.StartDeploymentResponse]  # type: ignore[assignment]
-    """Removes stacks and services, with dependents first. Since 0.7.0."""
+    """Removes stacks and services, with dependents first."""
     GetDeploymentCheck: _aio.UnaryUnaryMultiCallable[_deployments_pb2.GetDeploymentCheckRequest, _deployments_pb2.GetDeploymentCheckResponse]  # type: ignore[assignment]
     """Fails with everything in a planned deployment that the caller's roles do not allow, or
     with a domain that the stack cannot have.
@@ -91,7 +91,7 @@ class DeploymentsServicer(metaclass=_abc_1.ABCMeta):
         request: _deployments_pb2.StartOperationRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_deployments_pb2.StartDeploymentResponse, _abc.Awaitable[_deployments_pb2.StartDeploymentResponse]]:
-        """Stops, starts or restarts stacks, services and replicas. Since 0.6.0."""
+        """Stops, starts or restarts stacks, services and replicas."""
 
     @_abc_1.abstractmethod
     def AwaitChanges(
@@ -99,7 +99,7 @@ class DeploymentsServicer(metaclass=_abc_1.ABCMeta):
         request: _deployments_pb2.AwaitChangesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_deployments_pb2.StartDeploymentResponse, _abc.Awaitable[_deployments_pb2.StartDeploymentResponse]]:
-        """Starts an operation that decides the outcome of changes which the client has made. Since 0.7.0."""
+        """Starts an operation that decides the outcome of changes which the client has made."""
 
     @_abc_1.abstractmethod
     def StartRemoval(
@@ -107,7 +107,7 @@ class DeploymentsServicer(metaclass=_abc_1.ABCMeta):
         request: _deployments_pb2.StartRemovalRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_deployments_pb2.StartDeploymentResponse, _abc.Awaitable[_deployments_pb2.StartDeploymentResponse]]:
-        """Removes stacks and services, with dependents first. Since 0.7.0."""
+        """Removes stacks and services, with dependents first."""
 
     @_abc_1.abstractmethod
     def GetDeploymentCheck(

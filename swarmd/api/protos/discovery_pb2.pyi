@@ -66,11 +66,11 @@ class FollowResponse(_message.Message):
 
     @_builtins.property
     def starting_tasks(self) -> _containers.RepeatedCompositeFieldContainer[Global___FoundTask]:
-        """Tasks that are not healthy yet. They are separate from `tasks` so that older nodes ignore them."""
+        """Tasks that are not healthy yet."""
 
     @_builtins.property
     def local(self) -> Global___LocalRouting:
-        """Only in a node's saved routing view. 0.4.0 drops it when it rewrites the file."""
+        """Only in a node's saved routing view."""
 
     def __init__(
         self,
@@ -229,7 +229,7 @@ class FoundNode(_message.Message):
     wireguard_key: _builtins.str
     """The WireGuard public key. Empty if the node does not support encrypted networks."""
     is_up: _builtins.bool
-    """The managers have no sign that the host is down or about to be. Set since 0.8.0."""
+    """The managers have no sign that the host is down or about to be."""
     hostname: _builtins.str
     @_builtins.property
     def addresses(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
@@ -237,7 +237,7 @@ class FoundNode(_message.Message):
 
     @_builtins.property
     def source_addresses(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The other addresses or subnets from which the node may send overlay traffic. 0.2.0 sends none."""
+        """The other addresses or subnets from which the node may send overlay traffic."""
 
     def __init__(
         self,

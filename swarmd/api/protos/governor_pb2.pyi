@@ -160,9 +160,7 @@ class ResumeServiceRequest(_message.Message):
     START_OVER_FIELD_NUMBER: _builtins.int
     service_id: _builtins.str
     start_over: _builtins.bool
-    """Also start the replicas that have exited, and reset the restart attempts. Managers before 0.5.0
-    ignore this.
-    """
+    """Also start the replicas that have exited, and reset the restart attempts."""
     def __init__(
         self,
         *,

@@ -5,7 +5,7 @@ import warnings
 
 from swarmd.api.protos import health_pb2 as swarmd_dot_api_dot_protos_dot_health__pb2
 
-GRPC_GENERATED_VERSION = '1.86.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 

@@ -113,7 +113,7 @@ class JournalPage(_message.Message):
     ENTRIES_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     owner_id: _builtins.str
-    """A service ID or node ID. Since 0.6.0, the events of a service have SERVICE_ID/CATEGORY."""
+    """A service ID or node ID. The events of a service can also have SERVICE_ID/CATEGORY."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property

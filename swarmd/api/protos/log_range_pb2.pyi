@@ -19,7 +19,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class LogRange(_message.Message):
-    """Merged into the options as unknown fields, which older releases and Docker Engine ignore."""
+    """Merged into the options as unknown fields, which Docker Engine ignores."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -184,7 +184,7 @@ class RenewLeasesResponse(_message.Message):
 
     @_builtins.property
     def seconds(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
-        """The duration of each granted lease in seconds, by task ID. Missing before 0.4.0."""
+        """The duration of each granted lease in seconds, by task ID."""
 
     def __init__(
         self,

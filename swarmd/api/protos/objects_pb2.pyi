@@ -152,9 +152,7 @@ class Endpoint(_message.Message):
         network_id: _builtins.str
         addr: _builtins.str
         native_addr: _builtins.str
-        """Stored instead of `addr` on swarmd's overlay networks, because a 0.2.0 manager starts no
-        tasks for a service that has `addr` there. The control API returns it as `addr`.
-        """
+        """Stored instead of `addr` on swarmd's overlay networks. The control API returns it as `addr`."""
         def __init__(
             self,
             *,
@@ -740,7 +738,7 @@ class Service(_message.Message):
     pending_delete: _builtins.bool
     amended_version: _builtins.int
     """The version before the last change of the spec that did not advance spec_version, such as
-    scaling during an update, or a rollback. Older managers keep it unchanged.
+    scaling during an update, or a rollback.
     """
     all_at_once_version: _builtins.int
     """The last spec version whose update was requested with `all_at_once`."""
@@ -768,12 +766,10 @@ class Service(_message.Message):
     def canary(self) -> Global___Service.Canary: ...
     @_builtins.property
     def deployed_scale(self) -> Global___Service.Scale:
-        """What the stack file declared in the last deployment. Older managers keep it unchanged."""
+        """What the stack file declared in the last deployment."""
 
     @_builtins.property
-    def migration(self) -> Global___Service.Migration:
-        """Older managers keep it unchanged."""
-
+    def migration(self) -> Global___Service.Migration: ...
     @_builtins.property
     def adoption(self) -> Global___Service.Adoption: ...
     @_builtins.property
@@ -908,7 +904,7 @@ class Task(_message.Message):
 
     @_typing.final
     class BuildChoice(_message.Message):
-        """How the node chooses among its local builds. Since 0.8.0."""
+        """How the node chooses among its local builds."""
 
         DESCRIPTOR: _descriptor.Descriptor
 
@@ -982,7 +978,7 @@ class Task(_message.Message):
     def volumes(self) -> _containers.RepeatedCompositeFieldContainer[_types_pb2.VolumeAttachment]: ...
     @_builtins.property
     def past(self) -> Global___Task.Past:
-        """Not set if nothing has happened, or if a manager before 0.6.0 created the task."""
+        """Not set if nothing has happened, or in a task that an early release has stored."""
 
     @_builtins.property
     def build_choice(self) -> Global___Task.BuildChoice: ...

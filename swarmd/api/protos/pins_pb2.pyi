@@ -24,8 +24,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 @_typing.final
 class Pin(_message.Message):
     """Kept until the option or the service is removed, so it outlives the replica's tasks. With
-    `local_data`, it also outlives the service, and `service_id` becomes `removed`. A leader older
-    than 0.5.0 deletes such a Pin.
+    `local_data`, it also outlives the service, and `service_id` becomes `removed`.
     """
 
     DESCRIPTOR: _descriptor.Descriptor

@@ -260,7 +260,6 @@ class Program(_message.Message):
     UP_SINCE_FIELD_NUMBER: _builtins.int
     LAST_RUN_AT_FIELD_NUMBER: _builtins.int
     NEXT_RUN_AT_FIELD_NUMBER: _builtins.int
-    IS_DOWN_FIELD_NUMBER: _builtins.int
     HAS_CRASHED_FIELD_NUMBER: _builtins.int
     SAID_FIELD_NUMBER: _builtins.int
     DETAILS_FIELD_NUMBER: _builtins.int
@@ -273,8 +272,6 @@ class Program(_message.Message):
     """When the youngest running replica started."""
     last_run_at: _builtins.float
     next_run_at: _builtins.float
-    is_down: _builtins.bool
-    """A copy of `state.has_problem`, for the clients of 0.6.0."""
     has_crashed: _builtins.bool
     """Set if `state.last_failure` is the cause of its problem."""
     said: _builtins.str
@@ -303,7 +300,6 @@ class Program(_message.Message):
         up_since: _builtins.float = ...,
         last_run_at: _builtins.float = ...,
         next_run_at: _builtins.float = ...,
-        is_down: _builtins.bool = ...,
         has_crashed: _builtins.bool = ...,
         said: _builtins.str = ...,
         details: Global___Program.Details | None = ...,
@@ -314,7 +310,7 @@ class Program(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "state", b"state"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "has_crashed", b"has_crashed", "is_down", b"is_down", "is_endpoint", b"is_endpoint", "last_run_at", b"last_run_at", "next_run_at", b"next_run_at", "recovering_task_ids", b"recovering_task_ids", "said", b"said", "slots", b"slots", "stack", b"stack", "state", b"state", "supervisor_names", b"supervisor_names", "up_since", b"up_since"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "has_crashed", b"has_crashed", "is_endpoint", b"is_endpoint", "last_run_at", b"last_run_at", "next_run_at", b"next_run_at", "recovering_task_ids", b"recovering_task_ids", "said", b"said", "slots", b"slots", "stack", b"stack", "state", b"state", "supervisor_names", b"supervisor_names", "up_since", b"up_since"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -5,7 +5,7 @@ import warnings
 
 from swarmd.api.protos import programs_pb2 as swarmd_dot_api_dot_protos_dot_programs__pb2
 
-GRPC_GENERATED_VERSION = '1.86.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -74,7 +74,7 @@ class ProgramsServicer:
 
     def GetStartedProgram(self, request, context):
         """Returns the program that `start NAME -- COMMAND` would change. Fails if another command
-        created it, or if it runs on another node. Since 0.7.0.
+        created it, or if it runs on another node.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -36,7 +36,7 @@ class ProgramsStub:
     ListPrograms: _grpc.UnaryUnaryMultiCallable[_programs_pb2.ListProgramsRequest, _programs_pb2.ListProgramsResponse]
     GetStartedProgram: _grpc.UnaryUnaryMultiCallable[_programs_pb2.GetStartedProgramRequest, _programs_pb2.GetStartedProgramResponse]
     """Returns the program that `start NAME -- COMMAND` would change. Fails if another command
-    created it, or if it runs on another node. Since 0.7.0.
+    created it, or if it runs on another node.
     """
     ListEvents: _grpc.UnaryUnaryMultiCallable[_programs_pb2.ListEventsRequest, _programs_pb2.ListEventsResponse]
     """Lists what happened to services, oldest first."""
@@ -49,7 +49,7 @@ class ProgramsAsyncStub(ProgramsStub):
     ListPrograms: _aio.UnaryUnaryMultiCallable[_programs_pb2.ListProgramsRequest, _programs_pb2.ListProgramsResponse]  # type: ignore[assignment]
     GetStartedProgram: _aio.UnaryUnaryMultiCallable[_programs_pb2.GetStartedProgramRequest, _programs_pb2.GetStartedProgramResponse]  # type: ignore[assignment]
     """Returns the program that `start NAME -- COMMAND` would change. Fails if another command
-    created it, or if it runs on another node. Since 0.7.0.
+    created it, or if it runs on another node.
     """
     ListEvents: _aio.UnaryUnaryMultiCallable[_programs_pb2.ListEventsRequest, _programs_pb2.ListEventsResponse]  # type: ignore[assignment]
     """Lists what happened to services, oldest first."""
@@ -77,7 +77,7 @@ class ProgramsServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_programs_pb2.GetStartedProgramResponse, _abc.Awaitable[_programs_pb2.GetStartedProgramResponse]]:
         """Returns the program that `start NAME -- COMMAND` would change. Fails if another command
-        created it, or if it runs on another node. Since 0.7.0.
+        created it, or if it runs on another node.
         """
 
     @_abc_1.abstractmethod

@@ -70,7 +70,7 @@ class ProxySettings(_message.Message):
     thumbprint: _builtins.str
     """The JWK thumbprint of the ACME account's key. Set by the manager."""
     proxy_protocol: _builtins.bool
-    """Each connection starts with a PROXY protocol header. Needs 0.6.0."""
+    """Each connection starts with a PROXY protocol header."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property
@@ -169,10 +169,7 @@ class Domain(_message.Message):
     service_id: _builtins.str
     """The service that has the name, or empty if none does."""
     temporary_until: _builtins.float
-    """0.5.0 ignores the following fields, and their defaults are valid for its records.
-
-    The expiry of the temporary certificate, which the secret holds while `not_after` is 0.
-    """
+    """The expiry of the temporary certificate, which the secret holds while `not_after` is 0."""
     reach: Global___Domain.Reach.ValueType
     """The best result since the last certificate. Each improvement causes one early attempt."""
     expedited: _builtins.bool
@@ -523,7 +520,7 @@ class SiteTable(_message.Message):
     def sites(self) -> _containers.MessageMap[_builtins.str, Global___Site]: ...
     @_builtins.property
     def upstreams(self) -> _containers.MessageMap[_builtins.int, Global___Upstream]:
-        """The services by port. 0.5.0 neither sends nor reads this field and the following ones."""
+        """The services by port."""
 
     def __init__(
         self,

@@ -107,7 +107,7 @@ class Revision(_message.Message):
     """Set when the revision is replaced, if no rollback may choose it."""
     upload_deleted: _builtins.bool
     """The upload was deleted to free disk space. Only the service's newest revision with that upload
-    counts. Since 0.6.0.
+    counts.
     """
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
@@ -283,7 +283,7 @@ class StackRevision(_message.Message):
     @_builtins.property
     def replicas_before(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
         """For each service that this revision has scaled, by name: the replica count that its file
-        declared before. Managers before 0.7.0 neither write nor read it.
+        declared before.
         """
 
     def __init__(
@@ -414,7 +414,7 @@ class StackHistory(_message.Message):
     """Derived from the name."""
     name: _builtins.str
     directory: _builtins.str
-    """The directory from which the stack was last deployed, if it is known. Since 0.6.0."""
+    """The directory from which the stack was last deployed, if it is known."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property
@@ -432,12 +432,12 @@ class StackHistory(_message.Message):
     @_builtins.property
     def rejected(self) -> _containers.ScalarMap[_builtins.str, _builtins.bytes]:
         """For each program of a supervisord.conf whose last change was a rollback, by service name: the
-        digest of the spec that was undone, or no bytes if a removal was. Since 0.8.0.
+        digest of the spec that was undone, or no bytes if a removal was.
         """
 
     @_builtins.property
     def earlier_directories(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The first and the most recent of the directories before `directory`. Since 0.8.0."""
+        """The first and the most recent of the directories before `directory`."""
 
     def __init__(
         self,
@@ -463,7 +463,7 @@ Global___StackHistory: _TypeAlias = StackHistory  # noqa: Y015
 
 @_typing.final
 class FileChoices(_message.Message):
-    """The files beside a Compose file that `deploy` reads for a stack. Since 0.7.0."""
+    """The files beside a Compose file that `deploy` reads for a stack."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -560,10 +560,7 @@ class ListRevisionsResponse(_message.Message):
 
     REVISIONS_FIELD_NUMBER: _builtins.int
     PROBLEMS_FIELD_NUMBER: _builtins.int
-    WARNING_FIELD_NUMBER: _builtins.int
     ROLLBACK_FIELD_NUMBER: _builtins.int
-    warning: _builtins.str
-    """Why changes are not being recorded, if that is the case."""
     @_builtins.property
     def revisions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Revision]: ...
     @_builtins.property
@@ -572,19 +569,18 @@ class ListRevisionsResponse(_message.Message):
 
     @_builtins.property
     def rollback(self) -> Global___RollbackTarget:
-        """What a rollback that names no revision would do. Managers before 0.8.0 do not set it."""
+        """What a rollback that names no revision would do."""
 
     def __init__(
         self,
         *,
         revisions: _abc.Iterable[Global___Revision] | None = ...,
         problems: _abc.Mapping[_builtins.int, _builtins.str] | None = ...,
-        warning: _builtins.str = ...,
         rollback: Global___RollbackTarget | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["rollback", b"rollback"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["problems", b"problems", "revisions", b"revisions", "rollback", b"rollback", "warning", b"warning"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["problems", b"problems", "revisions", b"revisions", "rollback", b"rollback"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -691,12 +687,10 @@ class ListStackRevisionsResponse(_message.Message):
 
     REVISIONS_FIELD_NUMBER: _builtins.int
     PROBLEMS_FIELD_NUMBER: _builtins.int
-    WARNING_FIELD_NUMBER: _builtins.int
     DIRECTORY_FIELD_NUMBER: _builtins.int
     FILE_CHOICES_FIELD_NUMBER: _builtins.int
     REJECTED_FIELD_NUMBER: _builtins.int
     EARLIER_DIRECTORIES_FIELD_NUMBER: _builtins.int
-    warning: _builtins.str
     directory: _builtins.str
     """As in StackHistory."""
     @_builtins.property
@@ -716,7 +710,6 @@ class ListStackRevisionsResponse(_message.Message):
         *,
         revisions: _abc.Iterable[Global___StackRevision] | None = ...,
         problems: _abc.Mapping[_builtins.int, _builtins.str] | None = ...,
-        warning: _builtins.str = ...,
         directory: _builtins.str = ...,
         file_choices: Global___FileChoices | None = ...,
         rejected: _abc.Mapping[_builtins.str, _builtins.bytes] | None = ...,
@@ -724,7 +717,7 @@ class ListStackRevisionsResponse(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["file_choices", b"file_choices"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "earlier_directories", b"earlier_directories", "file_choices", b"file_choices", "problems", b"problems", "rejected", b"rejected", "revisions", b"revisions", "warning", b"warning"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "earlier_directories", b"earlier_directories", "file_choices", b"file_choices", "problems", b"problems", "rejected", b"rejected", "revisions", b"revisions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

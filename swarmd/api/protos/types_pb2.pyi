@@ -1386,12 +1386,12 @@ class NodeDescription(_message.Message):
     def csi_info(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeCSIInfo]: ...
     @_builtins.property
     def outages(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeDescription.Outage]:
-        """The last few, oldest first. Agents before 0.7.0 report none."""
+        """The last few, oldest first."""
 
     @_builtins.property
     def volumes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Docker Engine's named local volumes that no stack has created. The list is
-        truncated. Agents before 0.7.0 report none.
+        truncated.
         """
 
     @_builtins.property
@@ -2270,7 +2270,7 @@ class TaskStatus(_message.Message):
 
     @_builtins.property
     def served_ports(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The published ports that have reached the task, such as "80/tcp". Since 0.8.0."""
+        """The published ports that have reached the task, such as "80/tcp"."""
 
     @_builtins.property
     def build(self) -> Global___TaskStatus.Build: ...

@@ -18,7 +18,7 @@ def recorded(service: api.Annotations, image: str) -> str:
     """Return the ID of the build that is recorded for this tag, or ""."""
     if labels.IMAGE_ID not in service.labels:
         return ""
-    # A manager before 0.8.0 keeps the label if an update names another image.
+    # A stored spec can have the label of another image, which an update has replaced.
     tag = service.labels.get(labels.IMAGE_TAG) or service.labels.get(labels.STACK_IMAGE, "")
     return service.labels[labels.IMAGE_ID] if is_same_tag(tag, image) else ""
 

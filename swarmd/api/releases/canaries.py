@@ -5,15 +5,12 @@ Its update status stays PAUSED throughout, so a manager that knows nothing of ca
 task. The progress of the canary replicas has a separate status in `Service.canary`.
 """
 
-from typing import Final
-
 from swarmd import api
 from swarmd.api.conditions import UpdateCondition
 from swarmd.api.display.words import counted
 from swarmd.api.releases import revisions
 from swarmd.errors import FailedPreconditionError
 
-FEATURE: Final = "service.canary"
 _State = api.UpdateStatus.UpdateState
 
 

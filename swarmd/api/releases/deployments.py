@@ -7,8 +7,6 @@ from swarmd.api.protos.deployments_pb2 import Deployment, GetDeploymentResponse
 from swarmd.api.protos.revisions_pb2 import StackRevision
 from swarmd.api.releases.verdicts import Progress, Verdict
 
-KIND: Final = "deployment"
-OPERATION_KIND: Final = "deployment.operation"
 OPERATIONS: Final = (Deployment.STOP, Deployment.START, Deployment.RESTART)
 """The actions that leave the releases of their services unchanged."""
 _ACTIONS: Final = {

@@ -5,10 +5,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote
-from swarmd.api.releases import _builds, canaries, revisions, spec_diff
+from swarmd.api.releases import canaries, revisions, spec_diff
 from swarmd.errors import FailedPreconditionError
 
 _ROLLBACKS: Final = (
@@ -70,7 +69,7 @@ def choose(
     others = [item for item in restored if not revisions.is_same(item.spec, service.spec)]
     is_at_last_good = bool(good) and not (others and others[-1].number == good[-1].number)
     is_undone = is_at_last_good and history[-1].note.cause in _ROLLBACKS
-    if is_undone or (good and not as_restored and _has_undone_scale(service)):
+    if is_undone:
         text = (
             f"{name} has already been rolled back, so it stays at revision {history[-1].number};"
             f" to go further back, {_advice(name, *(item.number for item in others[-1:]))}"
@@ -88,8 +87,7 @@ def choose(
             f"service {name} has no earlier revision that worked: {_advice(name)}"
         )
     target = others[-1]
-    # Only a restoration can name a local build in a way that older agents understand.
-    is_previous = target == previous and not _builds.is_rebuilt(target.spec, service.spec)
+    is_previous = target == previous
     return Target(service.previous_spec if is_previous else target.spec, target.number, is_previous)
 
 
@@ -101,12 +99,6 @@ def check_previous(service: api.Service, history: Sequence[Revision]) -> None:
             f"cannot roll back service {name}: its previous spec is revision {previous.number},"
             f" which has failed; {_advice(name)}"
         )
-
-
-def _has_undone_scale(service: api.Service) -> bool:
-    """Return whether 0.7.0, which left no revision for that, has undone a replica count."""
-    is_started = labels.STARTED_BY in service.spec.annotations.labels
-    return is_started and stopping.started(service.previous_spec) == stopping.started(service.spec)
 
 
 def _previous_revision(service: api.Service, history: Sequence[Revision]) -> Revision | None:

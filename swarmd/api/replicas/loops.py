@@ -60,7 +60,7 @@ def _count_exits(slot: Slot) -> Exits:
     short_runs = len(list(takewhile(lambda task: _is_short(task, monitor), exited)))
     if newest.HasField("past"):
         short_runs = newest.past.short_runs
-    elif 0 < short_runs == len(exited):  # from an older manager, which may have deleted others
+    elif 0 < short_runs == len(exited):  # stored without its past; others may be deleted
         short_runs = max(short_runs, TaskLabel.RESTART_ATTEMPT.read(newest))
     recent = sum(
         failures.has_failed(task) and tasks.created(newest) - tasks.since(task) < WINDOW_SECONDS

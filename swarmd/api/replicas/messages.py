@@ -50,7 +50,6 @@ def program(summary: Summary, replica: Replica | None = None, limit: int = 0) ->
             default=0,
         ),
         last_run_at=started_at,
-        is_down=state.has_problem,
         is_endpoint=endpoint_variables.is_endpoint(service.spec.task.container.env),
         recovering_task_ids=[item.task.id for item in replicas if is_recovering],
         has_crashed=state.last_failure.at > started_at

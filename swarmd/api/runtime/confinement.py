@@ -39,15 +39,13 @@ def level_of(task: api.Task) -> Level | None:
 
 
 def _has_options(values: ServiceOptions) -> bool:
-    return any(option.feature == options.SANDBOX_FEATURE for option in values.used)
+    return any(option.confines for option in values.used)
 
 
 def mark(spec: api.ServiceSpec, old: api.ServiceSpec | None = None) -> None:
     """Set the isolation mode of a confined service, and reset it when the confinement ends.
 
-    Releases before 0.4.0 ignore unknown labels, but reject a host process with an isolation mode.
-    They therefore cannot start the service unconfined, even after the whole cluster is rolled back.
-    A private network has another mode, because 0.4.0 accepts the first one for a sandbox.
+    Stored specs have this marker, so a spec without it would differ and replace their tasks.
     """
     container, marker = spec.task.container, _marker_of(spec)
     if old is not None and container.isolation == _marker_of(old):

@@ -136,7 +136,7 @@ def describe_expansion(source: str, names: Iterable[str]) -> str:
 
 
 def has_old_syntax(data: bytes) -> bool:
-    """Return whether 0.5.0 accepts every line of a `.env` file."""
+    """Return whether format 1 accepts every line of a `.env` file."""
     try:
         return all(
             line["assignment"] and not (line["escaped"] or line["name"][0].isdigit())

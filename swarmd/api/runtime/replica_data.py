@@ -18,8 +18,6 @@ from swarmd.api.task_labels import TaskLabel
 from swarmd.errors import InvalidArgumentError
 
 KIND: Final = "data"
-FEATURE: Final = options.OPTIONS["data_name"].feature
-"""Advertised by the nodes that have named data and stamps."""
 OPERATION: Final = "data"
 MAX_PER_NODE: Final = 10_000
 BEFORE_SWITCH: Final = (DataMove.CHECKING, DataMove.STOPPING, DataMove.COPYING)
@@ -106,7 +104,7 @@ def scaling_warnings(old: api.ServiceSpec, new: api.ServiceSpec) -> list[str]:
 
 
 def mark(spec: api.ServiceSpec) -> None:
-    """Give named data a label value that older nodes reject, since they would ignore the name."""
+    """Give named data its own label value. Stored specs have it, and a change replaces tasks."""
     option = options.OPTIONS["data_directory"]
     if options.of_service(spec).data_name:
         options.set_option(spec, option, NAMED_DATA)

@@ -5,7 +5,7 @@ ordinary secret reference with a reserved target, so versions, rollbacks, access
 work as they do for files. Only that reference selects the secret.
 
 The reference's owner is the version of the `.env` format, so every task and revision keeps its own.
-Format 1 is that of 0.5.0. Format 2 expands `${NAME}`, and accepts more kinds of lines.
+Format 1 takes values literally. Format 2 expands `${NAME}`, and accepts more kinds of lines.
 """
 
 import re

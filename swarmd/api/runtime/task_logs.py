@@ -10,18 +10,15 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.log_range_pb2 import LogRange
 
-FEATURE: Final = "task.logs"
-"""The key in `kinds.SINCE` of nodes that retain logs and have log drivers for host processes."""
-
 SLOT_ATTRIBUTE: Final = "swarmd.slot"
 """Marks the lines of a removed task, whose slot can no longer be looked up in the store."""
 
 MIN_PREFIX_CHARS: Final = 8
-"""The shortest ID prefix that selects a removed task. Releases before 0.4.0 ignore prefixes."""
+"""The shortest ID prefix that selects a removed task."""
 
 
 def set_until(options: api.LogSubscriptionOptions, until: Timestamp) -> None:
-    """Request only the lines up to a time. Older nodes ignore this, so clients must filter too."""
+    """Request only the lines up to a time. Docker Engine ignores this, so clients filter too."""
     options.MergeFromString(LogRange(until=until).SerializeToString())
 
 

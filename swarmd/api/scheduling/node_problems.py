@@ -21,6 +21,8 @@ MAX_MESSAGE_LENGTH: Final = 300
 class ProblemKind(StrEnum):
     """The kinds of problems, in the order in which they are displayed."""
 
+    VERSION = "version"
+    """swarmd is too old for the cluster. The node does not report this itself."""
     STORAGE = "storage"
     """The task database or task files cannot be written, or the disk is stalled."""
     PROCESSES = "processes"
@@ -77,6 +79,8 @@ def describe(description: api.NodeDescription, problems: Mapping[ProblemKind, st
 def of(node: api.Node) -> dict[ProblemKind, str]:
     """Return the node's problems, without unknown kinds. Those of a down node are outdated."""
     reported: dict[str, str] = {}
+    if nodes.is_outdated(node):
+        reported[ProblemKind.VERSION] = nodes.OUTDATED
     for plugin in () if nodes.is_down(node) else node.description.engine.plugins:
         if plugin.type == PLUGIN:
             name, _, message = plugin.name.partition(":")

@@ -13,7 +13,6 @@ from swarmd.api import networks, nodes, tasks
 from swarmd.api.networking import listening
 from swarmd.api.settings import options
 
-FEATURE: Final = "node.pair"
 PARTNER: Final = "swarmd.pair"
 """The ID of the other node. It is empty while an imported manager waits for its engine."""
 STANDBY: Final = "swarmd.pair.standby"
@@ -60,7 +59,7 @@ def required_driver(task: api.Task, attached: Iterable[api.Network]) -> str:
         if networks.is_local(network):
             return networks.OVERLAY
     is_bound = bool(listening.restricted(task.service_annotations))
-    if is_bound or tasks.is_host_process(task) or options.node_requirements(task):
+    if is_bound or tasks.is_host_process(task) or options.needing_swarmd(task):
         return networks.NODES
     return networks.OVERLAY if task.spec.HasField("generic") else ""
 

@@ -75,8 +75,6 @@ class Definition:
     """Replaces an invalid stored value, if the default would be unsafe."""
     redact: Callable[[str], str] | None = None
     """Removes the credentials from a valid value."""
-    feature: str = ""
-    """The key in `kinds.SINCE` that managers advertise, if the setting is newer than 0.3.0."""
 
     @property
     def flag(self) -> str:
@@ -126,7 +124,6 @@ class ClusterSettings:
         option_types.choice(AlertFormat),
         f"Format of the webhook's requests: {', '.join(AlertFormat)}",
         default="json",
-        feature="setting.alert-format",
     )
     alert_command: str = _setting(
         option_types.COMMAND,
@@ -143,7 +140,7 @@ class ClusterSettings:
         default="enabled",
         if_invalid=False,
     )
-    image_cleanup: bool = _setting(  # needs no feature: with an older leader, nothing is removed
+    image_cleanup: bool = _setting(
         OptionType("enabled|disabled", _parse_enabled),
         "Whether nodes remove the images that they pulled once no container or revision uses them",
         default="enabled",
@@ -154,7 +151,6 @@ class ClusterSettings:
         "Number of revisions to keep of each service and stack, with their artifacts and images",
         default=str(RETAINED),
         if_invalid=_MAX_REVISIONS,
-        feature="setting.revision-history-limit",
     )
     mass_failure_threshold: int = _setting(
         OptionType("PERCENT", _parse_percent),

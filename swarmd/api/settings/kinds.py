@@ -1,114 +1,68 @@
-"""Track which releases can read each kind of stored object.
+"""Track what this version stores or does that the previous version would misread.
 
-During an upgrade, either an old or a new manager may be the leader. Each node therefore advertises
-the kinds it supports, and the store accepts a new kind only once all managers do.
+During an upgrade, either version may be the leader. Each node therefore advertises the entries of
+SINCE, and the store accepts a new kind of object only once all managers do. The code that writes a
+new field, or that needs a new agent, checks its entry with `check_readable` or `reads`.
 
-A new kind only needs an entry in SINCE. A new field that older managers would misinterpret needs an
-entry such as `service.schedule`, and the code that writes it must check `unaware`.
+A cluster spans one version, so the next version deletes these checks. It still advertises the
+names, because this version's nodes look for them.
 """
 
 from collections.abc import Iterable
 from typing import Final
 
 from swarmd import api
+from swarmd.api import nodes
+from swarmd.errors import FailedPreconditionError, UnavailableError
 
-FIRST: Final = "0.1.0"
-SINCE: Final[dict[str, str]] = {
-    "cluster": FIRST,
-    "node": FIRST,
-    "service": FIRST,
-    "task": FIRST,
-    "network": FIRST,
-    "secret": FIRST,
-    "config": FIRST,
-    "extension": FIRST,
-    "resource": FIRST,
-    "volume": FIRST,
-    "breaker": FIRST,
-    "journal": FIRST,
-    "backup": "0.2.0",
-    "service.schedule": "0.2.0",
-    "network.carrier": "0.2.0",
-    "network.encrypted": "0.2.0",
-    "network.vip": "0.3.0",
-    "lease": "0.3.0",
-    "pause": "0.3.0",
-    "node.probe": "0.3.0",
-    "service.node-loss": "0.3.0",
-    "service.artifact": "0.3.0",
-    "node.call": "0.3.0",
-    "command": "0.3.0",
-    "pin": "0.3.0",
-    "revision": "0.3.0",
-    "stack_history": "0.3.0",
-    "service.canary": "0.3.0",
-    "setting": "0.3.0",
-    "alert": "0.3.0",
-    "delivery": "0.3.0",
-    "success": "0.3.0",
-    "service.option": "0.3.0",
-    "task.logs": "0.3.0",
-    "service.artifact-path": "0.4.0",
-    "service.artifact-setup": "0.4.0",
-    "service.restart-max-delay": "0.4.0",
-    "service.directories": "0.4.0",
-    "service.sandbox": "0.4.0",
-    "deployment": "0.4.0",
-    "node.pair": "0.4.0",
-    "setting.alert-format": "0.4.0",
-    "grant": "0.4.0",
-    "data": "0.5.0",
-    "proxy": "0.5.0",
-    "domain": "0.5.0",
-    "service.lifecycle": "0.5.0",
-    "service.migration": "0.5.0",
-    "service.health": "0.5.0",
-    "service.socket": "0.5.0",
-    "service.domains": "0.5.0",
-    "service.secret-env": "0.5.0",
-    "service.private-network": "0.5.0",
-    "service.artifact-writable": "0.5.0",
-    "grant.limits": "0.5.0",
-    "record": "0.6.0",
-    "node.reboot": "0.6.0",
-    "service.secret-env-format": "0.6.0",
-    "service.data-name": "0.6.0",
-    "proxy.routing": "0.6.0",
-    "deployment.operation": "0.6.0",
-    "revision.deleted-upload": "0.6.0",
-    "setting.revision-history-limit": "0.6.0",
-    "deployment.change": "0.7.0",
-    "stack.gate": "0.7.0",
-    "proxy.headers": "0.7.0",
-    "task.build": "0.8.0",
-    "service.default-labels": "0.9.0",
-}
-"""The first release that can read each kind of object, by the kind's name in the store."""
+SINCE: Final[dict[str, str]] = {"service.default-labels": "0.9.0"}
+"""The version that has added each kind of object or feature."""
+
+_PREVIOUS: Final = """
+    backup service.schedule network.carrier network.encrypted network.vip lease pause node.probe
+    service.node-loss service.artifact node.call command pin revision stack_history service.canary
+    setting alert delivery success service.option task.logs service.artifact-path
+    service.artifact-setup service.restart-max-delay service.directories service.sandbox deployment
+    node.pair setting.alert-format grant data proxy domain service.lifecycle service.migration
+    service.health service.socket service.domains service.secret-env service.private-network
+    service.artifact-writable grant.limits record node.reboot service.secret-env-format
+    service.data-name proxy.routing deployment.operation revision.deleted-upload
+    setting.revision-history-limit deployment.change stack.gate proxy.headers task.build
+"""
+"""The names that 0.8.0 looks for. Its leader refuses whatever a manager does not advertise."""
 
 PLUGIN: Final = "Store"
-"""The engine plugin type that nodes use to advertise supported kinds."""
-
-
-def is_new(kind: str) -> bool:
-    """Return whether the kind was added after the first release."""
-    return SINCE[kind] != FIRST
+"""The engine plugin type that nodes use to advertise the names."""
 
 
 def describe(node: api.NodeDescription) -> None:
-    """Advertise all kinds added after the first release in the node description."""
-    for kind in filter(is_new, SINCE):
-        node.engine.plugins.add(type=PLUGIN, name=kind)
+    """Advertise the names in the node description."""
+    for name in (*_PREVIOUS.split(), *SINCE):
+        node.engine.plugins.add(type=PLUGIN, name=name)
 
 
-def unaware(kind: str, managers: Iterable[api.Node]) -> list[api.Node]:
-    """Return the managers that do not advertise the kind. A sole manager is exempt."""
-    nodes = list(managers)
-    if len(nodes) <= 1 or not is_new(kind):
-        return []
-    return [node for node in nodes if not reads(node, kind)]
-
-
-def reads(node: api.Node, kind: str) -> bool:
-    """Return whether the node advertises support for the kind."""
+def reads(node: api.Node, name: str) -> bool:
+    """Return whether the node advertises the name."""
     plugins = node.description.engine.plugins
-    return any(plugin.type == PLUGIN and plugin.name == kind for plugin in plugins)
+    return any(plugin.type == PLUGIN and plugin.name == name for plugin in plugins)
+
+
+def check_readable(name: str, managers: Iterable[api.Node]) -> None:
+    """Raise unless every manager advertises an entry of SINCE. A sole manager is exempt.
+
+    The error is UnavailableError if the only obstacle is a manager that has not reported yet.
+    """
+    managers = list(managers)
+    unaware = [node for node in managers if len(managers) > 1 and not reads(node, name)]
+    if older := [node for node in unaware if not nodes.is_foreign(node)]:
+        raise FailedPreconditionError(
+            f"{name} needs swarmd {SINCE[name]} on every manager: upgrade {_hosts(older)}"
+        )
+    if unaware:
+        raise UnavailableError(
+            f"{name} needs the version of every manager: wait until {_hosts(unaware)} has joined"
+        )
+
+
+def _hosts(members: Iterable[api.Node]) -> str:
+    return ", ".join(sorted(node.description.hostname or node.id for node in members))

@@ -1,6 +1,6 @@
 """Service options: the settings that swarmd adds to SwarmKit's service spec.
 
-They are stored as `swarmd.*` labels, which Docker clients and older releases preserve.
+They are stored as `swarmd.*` labels, which Docker clients preserve.
 `ServiceOptions` is the table of all options. A field named `exit_codes` defines the flag
 `--exit-codes`, the Compose key `x-swarmd.exit_codes`, the validation in the manager and an entry in
 docs/reference/service-options.md. To add an option, add a field and run docs.generate.
@@ -10,7 +10,7 @@ docs/reference/service-options.md. To add an option, add a field and run docs.ge
 import difflib
 import functools
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, field, fields
 from datetime import UTC, tzinfo
 from enum import Enum, StrEnum
 from typing import Any, Final
@@ -18,9 +18,9 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import labels
 from swarmd.api.networking import listening, sockets
-from swarmd.api.releases.artifact_sources import Source, is_inner_directory
+from swarmd.api.releases.artifact_sources import Source
 from swarmd.api.runtime import images
-from swarmd.api.settings import kinds, option_types
+from swarmd.api.settings import option_types
 from swarmd.api.settings.option_types import (
     Condition,
     DomainCA,
@@ -35,17 +35,6 @@ from swarmd.common import masking
 from swarmd.errors import InvalidArgumentError
 
 PREFIX: Final = "swarmd."
-_SINCE_0_3: Final = "service.option"
-_ARTIFACTS: Final = "service.artifact"
-_SETUP: Final = "service.artifact-setup"
-_DIRECTORIES: Final = "service.directories"
-SANDBOX_FEATURE: Final = "service.sandbox"
-PRIVATE_NETWORK_FEATURE: Final = "service.private-network"
-LIFECYCLE_FEATURE: Final = "service.lifecycle"
-_HEALTH: Final = "service.health"
-_SOCKET: Final = "service.socket"
-_DOMAINS: Final = "service.domains"
-ROUTING_FEATURE: Final = "proxy.routing"
 _MAX_QUOTED_CHARS: Final = 200
 # The agent applies these to containers as well as host processes.
 _MONITORING: Final = ("restart_memory", "health_http", "health_tcp", "health_host", "health_action")
@@ -105,8 +94,8 @@ class Option:
     """Whether an invalid stored value prevents tasks from starting."""
     if_invalid: Any = None
     """Replaces an invalid stored value, if the default would be unsafe."""
-    feature: str = ""
-    """The key in `kinds.SINCE` that nodes advertise if they implement the option."""
+    confines: bool = False
+    """Whether the option restricts the files that a host process can reach."""
     traits: Trait | None = None
     """The traits of a replica that uses the option. Every option must declare them."""
 
@@ -150,10 +139,8 @@ class ServiceOptions:
         default="false",
         example="true",
         if_invalid=True,
-        feature=_SINCE_0_3,
         traits=Trait.NONE,
     )
-    # It has no `feature`: as a default of `swarmd deploy`, it must not exclude older nodes.
     keep_volumes: bool = _option(
         "swarmd.keep-volumes",
         option_types.BOOLEAN,
@@ -172,7 +159,6 @@ class ServiceOptions:
         unset="",
         example="db",
         rejects_task=True,
-        feature="data",
         traits=Trait.NONE,
     )
     secret_env: tuple[tuple[str, str], ...] = _option(
@@ -183,7 +169,6 @@ class ServiceOptions:
         unset=(),
         example="DATABASE_URL=db",
         rejects_task=True,
-        feature="service.secret-env",
         traits=Trait.NONE,
     )
     secret_env_file: tuple[str, ...] = _option(
@@ -194,7 +179,6 @@ class ServiceOptions:
         unset=(),
         example="app",
         rejects_task=True,
-        feature="service.secret-env",
         traits=Trait.NONE,
     )
     auto_rebalance: bool = _option(
@@ -204,7 +188,6 @@ class ServiceOptions:
         "Spread the tasks evenly again after a node joins, returns or changes",
         default="false",
         example="true",
-        feature=_SINCE_0_3,
         traits=Trait.NONE,
     )
     drain_timeout: float = _option(
@@ -214,7 +197,6 @@ class ServiceOptions:
         "Stop the tasks on a drained node if none has moved for this long; 0 stops them at once",
         default="10m",
         example="30m",
-        feature=_SINCE_0_3,
         traits=Trait.NONE,
     )
     node_loss: NodeLoss = _option(
@@ -226,7 +208,6 @@ class ServiceOptions:
         default="replace",
         example="at-most-one",
         if_invalid=NodeLoss.NEVER,
-        feature="service.node-loss",
         traits=Trait.NODE_LOSS_POLICY,
     )
     node_loss_delay: float = _option(
@@ -237,7 +218,6 @@ class ServiceOptions:
         " once",
         default="15s",
         example="5m",
-        feature="service.node-loss",
         traits=Trait.NONE,
     )
     node_loss_lease: float = _option(
@@ -267,7 +247,6 @@ class ServiceOptions:
         " restart policy",
         default="false",
         example="true",
-        feature=LIFECYCLE_FEATURE,
         traits=Trait.NONE,
     )
     skip_on_rollback: bool = _option(
@@ -277,7 +256,6 @@ class ServiceOptions:
         "Do not run the job again if a rollback restores a release for which it has completed",
         default="false",
         example="true",
-        feature="service.migration",
         traits=Trait.NONE,
     )
     min_uptime: float | None = _option(
@@ -287,7 +265,6 @@ class ServiceOptions:
         "Time after which a task has started successfully. A later exit does not increase the"
         " restart delay, and a later exit with 0 does not fail an update",
         example="1s",
-        feature=LIFECYCLE_FEATURE,
         traits=Trait.NONE,
     )
     restart_max_delay: float | None = _option(
@@ -297,7 +274,6 @@ class ServiceOptions:
         "Limit of the restart backoff and of the circuit breaker's probe interval. 30s by default"
         " for host processes, or 5m for containers",
         example="2m",
-        feature="service.restart-max-delay",
         traits=Trait.NONE,
     )
     breaker: bool = _option(
@@ -316,7 +292,6 @@ class ServiceOptions:
         "Time to keep the logs of a task after the task is removed",
         default="168h",
         example="720h",
-        feature="task.logs",
         traits=Trait.NONE,
     )
     log_retention_size: int = _option(
@@ -326,7 +301,6 @@ class ServiceOptions:
         "Total size of the logs of removed tasks to keep on each node; 0 keeps none",
         default="100m",
         example="500m",
-        feature="task.logs",
         traits=Trait.NONE,
     )
     reload_signal: int | None = _option(
@@ -336,7 +310,6 @@ class ServiceOptions:
         "Signal for `service reload`. If only the contents of secrets or configs change, replace"
         " the files and send it instead of restarting the tasks",
         example="HUP",
-        feature=_SINCE_0_3,
         traits=Trait.NONE,
     )
     health_http: tuple[int, str] | None = _option(
@@ -345,7 +318,6 @@ class ServiceOptions:
         Scope.SERVICE,
         "Check health with a GET request to the task; a status from 200 to 399 passes",
         example="8080/up",
-        feature=_HEALTH,
         traits=Trait.NONE,
     )
     health_host: str = _option(
@@ -356,7 +328,6 @@ class ServiceOptions:
         unset="",
         example="example.com",
         requires="health_http",
-        feature=_HEALTH,
         traits=Trait.NONE,
     )
     health_tcp: int | None = _option(
@@ -365,7 +336,6 @@ class ServiceOptions:
         Scope.SERVICE,
         "Check health by connecting to a port of the task",
         example="6379",
-        feature=_HEALTH,
         traits=Trait.NONE,
     )
     health_action: HealthAction = _option(
@@ -375,7 +345,6 @@ class ServiceOptions:
         "Restart an unhealthy task, or only withdraw it from traffic until it recovers",
         default="restart",
         example="withdraw",
-        feature=_HEALTH,
         traits=Trait.NONE,
     )
     restart_memory: int | None = _option(
@@ -384,7 +353,6 @@ class ServiceOptions:
         Scope.SERVICE,
         "Gracefully restart a replica whose memory use stays above this size",
         example="512m",
-        feature=_SINCE_0_3,
         traits=Trait.NONE,
     )
     listen: Mapping[str, str] = _option(
@@ -405,7 +373,6 @@ class ServiceOptions:
         " name or removing the last one replaces the tasks",
         unset={},
         example="example.com,www.example.com=example.com",
-        feature=_DOMAINS,
         traits=Trait.NONE,
     )
     domain_port: int | None = _option(
@@ -416,7 +383,6 @@ class ServiceOptions:
         " port that the service publishes, or else 80",
         example="8000",
         requires="domains",
-        feature=_DOMAINS,
         traits=Trait.NONE,
     )
     domain_affinity: bool = _option(
@@ -427,7 +393,6 @@ class ServiceOptions:
         default="false",
         example="true",
         requires="domains",
-        feature=ROUTING_FEATURE,
         traits=Trait.NONE,
     )
     domain_certificate: str = _option(
@@ -439,7 +404,6 @@ class ServiceOptions:
         unset="",
         example="example-tls",
         requires="domains",
-        feature=_DOMAINS,
         traits=Trait.NONE,
     )
     domain_ca: DomainCA = _option(
@@ -452,7 +416,6 @@ class ServiceOptions:
         example="local",
         requires="domains",
         if_invalid=DomainCA.LOCAL,
-        feature=_DOMAINS,
         traits=Trait.NONE,
     )
     prefer_local: bool = _option(
@@ -501,7 +464,6 @@ class ServiceOptions:
         example="true",
         rejects_task=True,
         if_invalid=True,
-        feature=PRIVATE_NETWORK_FEATURE,
         traits=Trait.OWN_PORT | Trait.FILTERED,
     )
     host_port: frozenset[int] = _option(
@@ -513,7 +475,6 @@ class ServiceOptions:
         example="5432",
         requires="private_network",
         rejects_task=True,
-        feature=PRIVATE_NETWORK_FEATURE,
         traits=Trait.NONE,
     )
     auto_port: bool = _option(
@@ -533,7 +494,6 @@ class ServiceOptions:
         unset=(),
         example="/run/shop/web.sock",
         rejects_task=True,
-        feature=_SOCKET,
         traits=Trait.NONE,
     )
     socket_owner: tuple[str, str] = _option(
@@ -545,7 +505,6 @@ class ServiceOptions:
         example=":www-data",
         requires="socket",
         rejects_task=True,
-        feature=_SOCKET,
         traits=Trait.NONE,
     )
     socket_mode: int = _option(
@@ -557,7 +516,6 @@ class ServiceOptions:
         example="600",
         requires="socket",
         rejects_task=True,
-        feature=_SOCKET,
         traits=Trait.NONE,
     )
     socket_stdin: bool = _option(
@@ -569,7 +527,6 @@ class ServiceOptions:
         example="true",
         requires="socket",
         rejects_task=True,
-        feature=_SOCKET,
         traits=Trait.NONE,
     )
     artifact: Source | None = _option(
@@ -580,7 +537,6 @@ class ServiceOptions:
         " of a tar archive, zip archive or executable",
         example="./app",
         rejects_task=True,
-        feature=_ARTIFACTS,
         traits=Trait.NONE,
     )
     artifact_secret: str = _option(
@@ -593,7 +549,6 @@ class ServiceOptions:
         requires="artifact",
         traits=Trait.NONE,
     )
-    # It has no `feature`: as a default, it must not exclude older nodes, which ignore it.
     artifact_read_only: bool = _option(
         "swarmd.artifact-read-only",
         option_types.BOOLEAN,
@@ -614,7 +569,6 @@ class ServiceOptions:
         example="tmp",
         requires="artifact",
         rejects_task=True,
-        feature="service.artifact-writable",
         traits=Trait.NONE,
     )
     artifact_setup: str = _option(
@@ -637,7 +591,6 @@ class ServiceOptions:
         example="API_URL,NODE_ENV",
         requires="artifact_setup",
         rejects_task=True,
-        feature=_SETUP,
         traits=Trait.NONE,
     )
     artifact_setup_secrets: frozenset[str] = _option(
@@ -650,7 +603,6 @@ class ServiceOptions:
         example="npmrc",
         requires="artifact_setup",
         rejects_task=True,
-        feature=_SETUP,
         traits=Trait.NONE,
     )
     artifact_setup_cpus: float | None = _option(
@@ -660,7 +612,6 @@ class ServiceOptions:
         "CPU limit of the setup command, instead of the task's; 0 means no limit",
         example="2",
         requires="artifact_setup",
-        feature=_SETUP,
         traits=Trait.NONE,
     )
     artifact_setup_memory: int | None = _option(
@@ -670,7 +621,6 @@ class ServiceOptions:
         "Memory limit of the setup command, instead of the task's; 0 means no limit",
         example="2g",
         requires="artifact_setup",
-        feature=_SETUP,
         traits=Trait.NONE,
     )
     artifact_setup_timeout: float = _option(
@@ -691,7 +641,6 @@ class ServiceOptions:
         default="false",
         example="true",
         rejects_task=True,
-        feature=_ARTIFACTS,
         traits=Trait.DATA_DIRECTORY,
     )
     data_name: str = _option(
@@ -702,7 +651,6 @@ class ServiceOptions:
         unset="",
         example="app",
         rejects_task=True,
-        feature="service.data-name",
         traits=Trait.DATA_DIRECTORY,
     )
     shared_data: bool = _option(
@@ -752,7 +700,6 @@ class ServiceOptions:
         " remain afterwards get the stop signal",
         unset="",
         example="pg_ctl stop -m fast",
-        feature=LIFECYCLE_FEATURE,
         traits=Trait.NONE,
     )
     reload_command: str = _option(
@@ -763,7 +710,6 @@ class ServiceOptions:
         " reload signal, and takes precedence",
         unset="",
         example="nginx -s reload",
-        feature=LIFECYCLE_FEATURE,
         traits=Trait.NONE,
     )
     nice: int | None = _option(
@@ -773,7 +719,6 @@ class ServiceOptions:
         "Scheduling priority; higher values get less CPU time",
         example="10",
         rejects_task=True,
-        feature=_SINCE_0_3,
         traits=Trait.NONE,
     )
     runtime_directory: tuple[str, ...] = _option(
@@ -784,7 +729,6 @@ class ServiceOptions:
         unset=(),
         example="redis",
         rejects_task=True,
-        feature=_SINCE_0_3,
         traits=Trait.RUNTIME_DIRECTORY,
     )
     runtime_directory_mode: int = _option(
@@ -796,7 +740,6 @@ class ServiceOptions:
         example="750",
         requires="runtime_directory",
         rejects_task=True,
-        feature=_SINCE_0_3,
         traits=Trait.NONE,
     )
     state_directory: tuple[str, ...] = _option(
@@ -807,7 +750,6 @@ class ServiceOptions:
         unset=(),
         example="redis",
         rejects_task=True,
-        feature=_DIRECTORIES,
         traits=Trait.STATE_DIRECTORY,
     )
     state_directory_mode: int = _option(
@@ -819,7 +761,6 @@ class ServiceOptions:
         example="750",
         requires="state_directory",
         rejects_task=True,
-        feature=_DIRECTORIES,
         traits=Trait.NONE,
     )
     logs_directory: tuple[str, ...] = _option(
@@ -830,7 +771,6 @@ class ServiceOptions:
         unset=(),
         example="redis",
         rejects_task=True,
-        feature=_DIRECTORIES,
         traits=Trait.NONE,
     )
     logs_directory_mode: int = _option(
@@ -842,7 +782,6 @@ class ServiceOptions:
         example="750",
         requires="logs_directory",
         rejects_task=True,
-        feature=_DIRECTORIES,
         traits=Trait.NONE,
     )
     cache_directory: tuple[str, ...] = _option(
@@ -853,7 +792,6 @@ class ServiceOptions:
         unset=(),
         example="redis",
         rejects_task=True,
-        feature=_DIRECTORIES,
         traits=Trait.NONE,
     )
     cache_directory_mode: int = _option(
@@ -865,7 +803,6 @@ class ServiceOptions:
         example="750",
         requires="cache_directory",
         rejects_task=True,
-        feature=_DIRECTORIES,
         traits=Trait.NONE,
     )
     sandbox: bool = _option(
@@ -877,7 +814,7 @@ class ServiceOptions:
         default="false",
         example="true",
         rejects_task=True,
-        feature=SANDBOX_FEATURE,
+        confines=True,
         traits=Trait.SANDBOX,
     )
     writable_path: tuple[str, ...] = _option(
@@ -889,7 +826,7 @@ class ServiceOptions:
         unset=(),
         example="/srv/uploads",
         rejects_task=True,
-        feature=SANDBOX_FEATURE,
+        confines=True,
         traits=Trait.WRITABLE_PATH,
     )
     read_only_path: tuple[str, ...] = _option(
@@ -901,7 +838,7 @@ class ServiceOptions:
         unset=(),
         example="/run/postgresql",
         rejects_task=True,
-        feature=SANDBOX_FEATURE,
+        confines=True,
         traits=Trait.NONE,
     )
     hidden_path: tuple[str, ...] = _option(
@@ -912,7 +849,7 @@ class ServiceOptions:
         unset=(),
         example="/etc/ssl/private",
         rejects_task=True,
-        feature=SANDBOX_FEATURE,
+        confines=True,
         traits=Trait.NONE,
     )
     private_tmp: bool = _option(
@@ -923,7 +860,7 @@ class ServiceOptions:
         default="false",
         example="true",
         rejects_task=True,
-        feature=SANDBOX_FEATURE,
+        confines=True,
         traits=Trait.NONE,
     )
     private_devices: bool = _option(
@@ -934,7 +871,7 @@ class ServiceOptions:
         default="false",
         example="true",
         rejects_task=True,
-        feature=SANDBOX_FEATURE,
+        confines=True,
         traits=Trait.NONE,
     )
     notify: bool = _option(
@@ -945,7 +882,6 @@ class ServiceOptions:
         default="false",
         example="true",
         rejects_task=True,
-        feature=_SINCE_0_3,
         traits=Trait.NONE,
     )
     notify_timeout: float = _option(
@@ -956,7 +892,6 @@ class ServiceOptions:
         default="90s",
         example="5m",
         requires="notify",
-        feature=_SINCE_0_3,
         traits=Trait.NONE,
     )
     watchdog: float | None = _option(
@@ -966,7 +901,6 @@ class ServiceOptions:
         "Fail a task that does not send WATCHDOG=1 with sd_notify for this long",
         example="30s",
         rejects_task=True,
-        feature=_HEALTH,
         traits=Trait.NONE,
     )
     node_env_file: tuple[str, ...] = _option(
@@ -978,7 +912,6 @@ class ServiceOptions:
         unset=(),
         example="-/etc/default/redis",
         rejects_task=True,
-        feature=_SINCE_0_3,
         traits=Trait.NONE,
     )
     wait_for_children: bool = _option(
@@ -989,7 +922,6 @@ class ServiceOptions:
         default="false",
         example="true",
         rejects_task=True,
-        feature=_SINCE_0_3,
         traits=Trait.NONE,
     )
     schedule: str = _option(
@@ -1000,7 +932,6 @@ class ServiceOptions:
         " @daily, or @every 90m",
         unset="",
         example="30 3 * * *",
-        feature="service.schedule",
         traits=Trait.NONE,
     )
     schedule_timezone: tzinfo = _option(
@@ -1074,7 +1005,7 @@ class ServiceOptions:
     )
 
     invalid: Mapping[Option, str]
-    """Stored label values that cannot be parsed. Older releases did not validate all options."""
+    """Stored label values that cannot be parsed. Early releases did not validate all options."""
     used: tuple[Option, ...] = ()
     """The options that are invalid or differ from their defaults."""
 
@@ -1085,22 +1016,8 @@ OPTIONS: Final[Mapping[str, Option]] = {
     if entry.metadata
 }
 BY_LABEL: Final[Mapping[str, Option]] = {option.label: option for option in OPTIONS.values()}
-_ARTIFACT_PATH: Final = replace(
-    OPTIONS["artifact"], label="a path inside swarmd.artifact", feature="service.artifact-path"
-)
-_DOMAIN_PATH: Final = replace(
-    OPTIONS["domains"], label="a path in swarmd.domains", feature=ROUTING_FEATURE
-)
-_OWN_MOUNTS: Final = replace(
-    OPTIONS["sandbox"], label="a read-only root, bind mount or tmpfs for a host process"
-)
-ENV_FORMAT_2: Final = replace(
-    OPTIONS["secret_env_file"],
-    label="the .env syntax in swarmd.secret-env-file",
-    feature="service.secret-env-format",
-)
 ENV_FORMAT_2_OWNER: Final = "requires-swarmd-0.6"
-"""The owner in the reference to a secret that is read in that format; see `secret_env`."""
+"""The owner in the reference to a secret that is read in format 2; see `secret_env`."""
 DEFAULTS: Final[Mapping[str, Any]] = {
     name: option.default_value for name, option in OPTIONS.items()
 }
@@ -1204,49 +1121,17 @@ def in_use(values: ServiceOptions) -> list[Option]:
     return list(values.used)
 
 
-def with_features(values: ServiceOptions, container: api.ContainerSpec) -> list[Option]:
-    """Return the options in use that older releases lack, or lack in the form that is used."""
-    used = [option for option in in_use(values) if option.feature]
-    if (source := values.artifact) is not None and (
-        source.file_name
-        or (source.is_upload and source.directory)
-        or is_inner_directory(container.dir)
-    ):
-        used.append(_ARTIFACT_PATH)
-    if any("/" in entry for entry in values.domains):
-        used.append(_DOMAIN_PATH)
-    if has_own_mounts(container):
-        used.append(_OWN_MOUNTS)
-    return used + _env_format(values, container)
-
-
-def _env_format(values: ServiceOptions, container: api.ContainerSpec) -> list[Option]:
-    owners = (reference.file.uid for reference in container.secrets)
-    return [ENV_FORMAT_2] if values.secret_env_file and ENV_FORMAT_2_OWNER in owners else []
-
-
 def has_own_mounts(container: api.ContainerSpec) -> bool:
     """Return whether a host process has a read-only root, or mounts other than cluster volumes."""
     has_mounts = any(mount.type != api.Mount.CLUSTER for mount in container.mounts)
     return (has_mounts or container.read_only) and images.is_host(container.image)
 
 
-def node_requirements(task: api.Task) -> list[Option]:
-    """Return the options of a task that the agent of an older release would ignore."""
+def needing_swarmd(task: api.Task) -> list[Option]:
+    """Return the options of a task that a node which runs only Docker Engine would ignore."""
     values = of_task(task)
     required = [OPTIONS["node_loss"]] if values.node_loss is NodeLoss.AT_MOST_ONE else []
-    required += [option for option in values.used if option.name in _ANY_ENGINE]
-    container = task.spec.container
-    required += _env_format(values, container)
-    used = with_features(values, container) if images.is_host(container.image) else []
-    return required + [
-        option for option in used if option.scope is Scope.PROCESS or option.name == "data_from"
-    ]
-
-
-def is_supported(option: Option, node: api.Node) -> bool:
-    """Return whether the node's release implements the option."""
-    return not option.feature or kinds.reads(node, option.feature)
+    return required + [option for option in values.used if option.name in _ANY_ENGINE]
 
 
 def task_settings(spec: api.ServiceSpec) -> dict[str, object]:

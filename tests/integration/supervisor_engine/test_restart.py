@@ -12,6 +12,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import labels, tasks, times
+from swarmd.api.task_labels import TaskLabel
 from tests.support.servers.health_checks import next_verdict, wait_unhealthy
 from tests.support.servers.host_engine import (
     HostEngine,
@@ -103,7 +104,7 @@ async def test_dependency_may_create_the_prerequisites(engine: HostEngine, tmp_p
     task = host_task("./show", dir=str(release), labels={"swarmd.env-file": f"{release}/env"})
     task.service_annotations.labels[labels.DEPENDS_ON] = "fetch=completed"
     task.desired_state = api.TaskState.READY
-    task.annotations.labels[labels.REPLACES] = "old-task"
+    task.annotations.labels[TaskLabel.REPLACES.key] = "old-task"
     with pytest.raises(RejectedError):
         await engine.controller(task).prepare()
 

@@ -1,9 +1,8 @@
 """Warnings about bind addresses that cannot be enforced for a host process."""
 
 from swarmd import api
-from swarmd.api import labels, networks
-from swarmd.api.networking import listening
-from swarmd.api.settings import kinds, service_warnings
+from swarmd.api import labels
+from swarmd.api.settings import service_warnings
 
 
 def spec(protocol: str) -> api.ServiceSpec:
@@ -12,15 +11,6 @@ def spec(protocol: str) -> api.ServiceSpec:
         task={"container": {"image": "host"}},
         endpoint={"ports": [{"protocol": protocol.upper(), "published_port": 80}]},
     )
-
-
-def test_older_node_is_named():
-    node = api.Node(description={"hostname": "old"})
-    node.description.engine.plugins.add(type="Network", name=networks.NODES)
-    (warning,) = listening.bind_warnings(spec("tcp"), [node])
-    assert "not restricted to 127.0.0.1 on old" in warning
-    kinds.describe(node.description)
-    assert not list(listening.bind_warnings(spec("tcp"), [node]))
 
 
 def test_sctp_is_not_filtered():

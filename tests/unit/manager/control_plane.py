@@ -6,7 +6,6 @@ from random import Random
 from swarmd import api
 from swarmd.api import tasks, times
 from swarmd.api.lifecycle import shutdown
-from swarmd.api.settings import kinds
 from swarmd.store import by
 from tests.support.objects import builders
 from tests.unit.manager.dispatcher.agents import Agent, wait_running
@@ -68,7 +67,6 @@ class ControlPlane(Cluster):
         for name in names:
             if self.node(name) is None:
                 joined = node(name, engines=["supervisor", "docker"])
-                kinds.describe(joined.description)
                 await self.create(joined)
             agent = Agent(self.dispatcher, name)
             await agent.register()

@@ -13,6 +13,7 @@ from swarmd.api.protos.alerts_pb2 import AlertDelivery
 from swarmd.api.protos.condition_pb2 import GetConditionRequest
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.node_loss_pb2 import Lease
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import by, faults
 from swarmd.store.tables import ALL_KINDS
 from tests.support.faults.corruption import corrupt
@@ -31,15 +32,15 @@ from workers.manager.reports.monitoring.metrics import ServiceCounters, StoreCol
 from workers.manager.wiring.components import leader_components
 
 pytestmark = pytest.mark.usefixtures("provokes_faults")
-BAD_RESTART = dict.fromkeys((labels.RESTART_ATTEMPT, labels.RESTART_FAILURES), "x")
+BAD_RESTART = dict.fromkeys((TaskLabel.RESTART_ATTEMPT.key, TaskLabel.RESTART_FAILURES.key), "x")
 NUMERIC_LABELS = [
-    labels.RESTART_ATTEMPT,
-    labels.RESTART_DELAY,
-    labels.RESTART_FAILURES,
-    labels.RESTART_HELD,
-    labels.RELOAD,
-    labels.MOVE,
-    labels.UPDATE,
+    TaskLabel.RESTART_ATTEMPT.key,
+    TaskLabel.RESTART_DELAY.key,
+    TaskLabel.RESTART_FAILURES.key,
+    TaskLabel.RESTART_HELD.key,
+    TaskLabel.RELOAD.key,
+    TaskLabel.MOVE.key,
+    TaskLabel.UPDATE.key,
 ]
 
 
@@ -92,7 +93,9 @@ def tracebacks(caplog, component):
 async def test_bad_task_is_reported_once_until_it_is_removed(cluster, caplog):
     bad, web = await cluster.deploy_healthy("bad"), await cluster.deploy_healthy("web")
     (task,), (old,) = cluster.running(bad), cluster.running(web)
-    await cluster.change(task, lambda t: t.annotations.labels.update({labels.RESTART_HELD: "x"}))
+    await cluster.change(
+        task, lambda t: t.annotations.labels.update({TaskLabel.RESTART_HELD.key: "x"})
+    )
     await cluster.crash(bad)
     await cluster.crash(web)
     assert [old.id] != [task.id for task in cluster.running(web)] != []

@@ -5,6 +5,7 @@ import pytest
 from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.api.lifecycle import task_restarts
+from swarmd.api.scheduling import node_problems
 from tests.unit.manager.control_plane import (
     ControlPlane,
     State,
@@ -205,10 +206,13 @@ async def test_old_task_keeps_running_if_its_replacement_is_rejected(plane, acti
     assert not services.update_in_progress(plane.get(db))
 
 
-async def test_node_that_would_ignore_an_option_is_not_used(plane):
+async def test_node_before_the_previous_version_gets_no_task_and_is_a_problem(plane):
     def downgrade(node):
-        del node.description.engine.plugins[1:]
+        plugins = node.description.engine.plugins
+        plugins.remove(api.PluginDescription(type="Store", name="task.build"))
 
     await plane.change(plane.node("a"), downgrade)
-    db = await plane.deploy(service(labels={"swarmd.nice": "5"}))
-    assert "swarmd is too old for swarmd.nice on 1 node" in plane.desired(db)[0].status.err
+    db = await plane.deploy(service())
+    assert "1 node not available for new tasks" in plane.desired(db)[0].status.err
+    assert node_problems.is_degraded(plane.node("a"))
+    assert "older than 0.8.0" in node_problems.summaries(plane.node("a"))[0]

@@ -8,7 +8,6 @@ from swarmd import api
 from swarmd.api import nodes, tasks
 from swarmd.api.lifecycle import shutdown
 from swarmd.api.protos.node_loss_pb2 import Lease, RenewLeasesRequest, ResumeReschedulingRequest
-from swarmd.api.settings import option_support
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.store import by
 from tests.unit.manager.control_plane import (
@@ -331,31 +330,12 @@ async def test_option_is_rejected_while_a_task_may_run_on_a_down_node(plane):
         await enable_at_most_one(plane, db)
 
 
-@pytest.mark.parametrize("image", ["host", "nginx"])
-async def test_task_is_not_assigned_to_an_older_agent(plane, image):
-    def downgrade(node):
-        plugins = node.description.engine.plugins
-        plugins.remove(api.PluginDescription(type="Store", name="service.node-loss"))
-
-    await plane.change(plane.node("a"), downgrade)
+async def test_task_is_not_assigned_to_docker_engine(plane):
+    await plane.change(plane.node("a"), lambda node: node.description.engine.ClearField("plugins"))
     db = service(labels=AT_MOST_ONE)
-    db.spec.task.container.image = image
+    db.spec.task.container.image = "nginx"
     await plane.deploy(db)
-    assert "too old for swarmd.node-loss" in plane.desired(db)[0].status.err
-
-
-async def test_older_manager_is_refused_by_clients_and_for_promotion(plane):
-    db, old = service(labels=AT_MOST_ONE), api.Node(id="old")
-    old.description.engine.plugins.add(type="Engine", name="supervisor")
-
-    async def list_nodes(_):
-        return api.ListNodesResponse(nodes=[plane.node("a"), old])
-
-    with pytest.raises(FailedPreconditionError, match=r"on every manager: upgrade old$"):
-        await option_support.check_managers(list_nodes, db.spec)
-    await option_support.check_managers(list_nodes, db.spec, db.spec)
-    assert "service db uses swarmd.node-loss" in option_support.why_cannot_manage(old, [db])
-    assert "" == option_support.why_cannot_manage(plane.node("a"), [db])
+    assert "swarmd.node-loss needs swarmd" in plane.desired(db)[0].status.err
 
 
 @pytest.mark.parametrize(

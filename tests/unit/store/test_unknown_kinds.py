@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from swarmd import api
 from swarmd.api.settings import kinds
-from swarmd.errors import FailedPreconditionError
+from swarmd.errors import FailedPreconditionError, UnavailableError
 from swarmd.store import MemoryBackend, Row, Store, WriteTx, backup
 from swarmd.store.backend import Backend, Change, Snapshot
 from swarmd.store.consistency import decode_objects, find_inconsistencies
@@ -135,10 +135,15 @@ def create_sidecar(tx: Any) -> api.Config:
 
 
 def test_new_kind_is_rejected_while_a_manager_is_too_old(sidecar: str) -> None:
-    tx = make_transaction(manager("a", sidecar), manager("b"), manager("c"))
-    with pytest.raises(FailedPreconditionError, match=r"needs swarmd 0\.2\.0 .*: upgrade b, c$"):
+    tx = make_transaction(manager("a", sidecar), manager("b", "task.build"), manager("c"))
+    with pytest.raises(FailedPreconditionError, match=r"needs swarmd 0\.2\.0 .*: upgrade b$"):
         tx.run(create_sidecar)
     assert not tx.rows
+
+
+def test_new_kind_waits_for_a_manager_that_has_not_reported(sidecar: str) -> None:
+    with pytest.raises(UnavailableError, match="wait until b has joined"):
+        make_transaction(manager("a", sidecar), manager("b")).run(create_sidecar)
 
 
 def test_new_kind_is_accepted_once_all_managers_support_it(sidecar: str) -> None:
@@ -151,8 +156,12 @@ def test_new_kind_is_accepted_once_all_managers_support_it(sidecar: str) -> None
     assert "s1" == single.run(create_sidecar).id
 
 
-def test_every_kind_has_a_minimum_version() -> None:
-    assert KIND_BY_NAME.keys() <= kinds.SINCE.keys()
+def test_every_added_kind_is_advertised() -> None:
+    first = "cluster node service task network secret config extension resource volume"
+    description = api.NodeDescription()
+    kinds.describe(description)
+    advertised = {plugin.name for plugin in description.engine.plugins}
+    assert KIND_BY_NAME.keys() - {*first.split(), "breaker", "journal"} <= advertised
 
 
 async def test_unknown_field_survives_update(reopen: Reopen, clock: FakeClock) -> None:

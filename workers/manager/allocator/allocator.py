@@ -43,7 +43,6 @@ from workers.manager.common.write_retry import WriteRetry
 log = get_logger(__name__)
 
 _PENDING_MESSAGE: Final = "pending task scheduling"
-_STRANDED: Final = "its network was never allocated"
 _NO_INGRESS: Final = "the ingress network is missing"
 _TASKS_PER_COMMIT: Final = 200
 _DETACH_DELAY_SECONDS: Final = 1.0
@@ -67,7 +66,7 @@ class Allocator:
         self._waiting: dict[str, str] = {}
         """The reason why each service has no endpoint yet, by service ID."""
         self._needs_repair: set[str] = set()
-        """The IDs of services that may lack a virtual IP because of an older manager."""
+        """The IDs of services that may lack a virtual IP."""
         self._detach_at: dict[str, float] = {}
         """When to reconcile each node on which a task has crashed.
 
@@ -98,7 +97,7 @@ class Allocator:
         """Allocate for the objects that are in the store now, and return."""
         self._ports, self._waiting = PortPool(), {}
         self._addresses.reset()
-        await self._prepare()
+        await self._create_predefined()
         tx = self._store.view()
         services = tx.services.find()
         for service in services:
@@ -113,8 +112,8 @@ class Allocator:
         self._needs_repair = {service.id for service in services}
         await self._repair_virtual_ips()
 
-    async def _prepare(self) -> None:
-        """Create the predefined networks and repair objects written by older versions."""
+    async def _create_predefined(self) -> None:
+        """Create the predefined networks."""
         tx = self._store.view()
         for name in networks.PREDEFINED_DRIVERS:
             if any(map(api_networks.is_predefined, tx.networks.find(by.name(name)))):
@@ -127,17 +126,6 @@ class Allocator:
                     " conflicting network",
                     extra=fields(network=name),
                 )
-        without_driver = [
-            network.id for network in tx.networks.find() if not network.HasField("driver_state")
-        ]
-        stranded = [task.id for task in tx.tasks.find() if networks.is_stranded(task)]
-        if stranded:
-            log.warning("tasks cannot start", extra=fields(tasks=len(stranded), reason=_STRANDED))
-        now = self._clock.now()
-        changes = [partial(_set_driver, network_id=network_id) for network_id in without_driver]
-        await self._commit(
-            [*changes, *(partial(_reject, task_id=task_id, now=now) for task_id in stranded)]
-        )
 
     # --- events
 
@@ -273,8 +261,6 @@ class Allocator:
             )
 
     async def _repair_virtual_ips(self) -> None:
-        if not (self._needs_repair and virtual_ips.are_supported(self._store.view())):
-            return
         service_ids, self._needs_repair = self._needs_repair, set()
         repair = partial(virtual_ips.repair, pool=self._addresses)
         for service_id in sorted(service_ids):
@@ -410,26 +396,8 @@ def _create(tx: WriteTx, network: api.Network) -> None:
     tx.networks.create(network)
 
 
-def _set_driver(tx: WriteTx, network_id: str) -> None:
-    """Set the driver state, without which SwarmKit's swarmctl cannot list the network."""
-    network = tx.networks.copy(network_id)
-    network.driver_state.name = api_networks.driver(network)
-    tx.networks.update(network)
-
-
 def _delete_task(tx: WriteTx, task_id: str) -> None:
     tx.tasks.delete(task_id)
-
-
-def _reject(tx: WriteTx, task_id: str, now: float) -> None:
-    task = tx.tasks.copy(task_id)
-    if not networks.is_stranded(task):
-        return
-    task.status.state = api.TaskState.REJECTED
-    task.status.err = _STRANDED
-    task.status.timestamp.CopyFrom(timestamp(now))
-    task.status.ClearField("applied_at")  # it refers to the previous state
-    tx.tasks.update(task)
 
 
 def _check_ingress(tx: ReadTx) -> None:

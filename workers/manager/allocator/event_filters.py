@@ -10,7 +10,7 @@ from swarmd.api.lifecycle import stopping
 from swarmd.api.networking import network_addresses
 from swarmd.store import Created, Deleted, Updated
 from swarmd.store.events import AnyChange
-from workers.manager.common.ipam import drivers, host_ranges
+from workers.manager.common.ipam import host_ranges
 
 
 def is_relevant_task_event(event: Any) -> bool:
@@ -79,18 +79,11 @@ def entered_blocks(event: AnyChange) -> set[IPv4Network]:
 
 
 def adds_network_support(event: AnyChange) -> bool:
-    """Return whether a node gained network support, or an old manager stopped blocking it."""
-    if not isinstance(event.object, api.Node):
+    """Return whether a node gained network support."""
+    if isinstance(event, Deleted) or not isinstance(event.object, api.Node):
         return False
-    if isinstance(event, Deleted):
-        return bool(drivers.unsupported_features(event.object))
-    if isinstance(event, Created):
-        return bool(_capabilities(event.object))
-    new, old = event.object, event.old
-    return bool(
-        _capabilities(new) - _capabilities(old)
-        or drivers.unsupported_features(old) - drivers.unsupported_features(new)
-    )
+    before = _capabilities(event.old) if isinstance(event, Updated) else set()
+    return bool(_capabilities(event.object) - before)
 
 
 def _capabilities(node: api.Node) -> set[str]:

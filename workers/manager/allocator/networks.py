@@ -141,14 +141,6 @@ def reconcile_node(tx: WriteTx, node_id: str, pool: AddressPool) -> None:
     pool.attach(tx, node_id, required.values())
 
 
-def is_stranded(task: api.Task) -> bool:
-    """Return whether an older version let the task proceed with an unallocated network."""
-    is_starting = api.TaskState.NEW < task.status.state < api.TaskState.RUNNING
-    return is_starting and not all(
-        networks.is_allocated(attachment.network) for attachment in task.networks
-    )
-
-
 def _is_usable(network: api.Network) -> bool:
     is_node_local = networks.is_predefined(network) or networks.is_local(network)
     return is_node_local or networks.spans_nodes(network)

@@ -1,21 +1,11 @@
-"""Virtual IPs on swarmd's overlay networks, which 0.2.0 managers neither allocate nor reserve."""
-
-from typing import Final
+"""Virtual IPs on swarmd's overlay networks."""
 
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.networking import network_addresses
-from swarmd.api.settings import kinds
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.ipam import address_pool
 from workers.manager.common.ipam.address_pool import AddressPool
-
-_FEATURE: Final = "network.vip"
-
-
-def are_supported(tx: ReadTx) -> bool:
-    """Return whether every manager would keep the virtual IPs working if it became the leader."""
-    return not kinds.unaware(_FEATURE, tx.nodes.find(by.role(api.NodeRole.MANAGER)))
 
 
 def allocate(tx: ReadTx, network: api.Network, pool: AddressPool) -> api.Endpoint.VirtualIP:
@@ -23,13 +13,13 @@ def allocate(tx: ReadTx, network: api.Network, pool: AddressPool) -> api.Endpoin
     vip = api.Endpoint.VirtualIP(network_id=network.id)
     if networks.gives_virtual_addresses(network):
         vip.addr = pool.allocate(tx, network)
-    elif _is_native(network) and are_supported(tx):
+    elif _is_native(network):
         vip.native_addr = pool.allocate(tx, network)
     return vip
 
 
 def needs_repair(tx: ReadTx, service: api.Service) -> bool:
-    """Return whether an older manager omitted a virtual IP or gave it to a task or node."""
+    """Return whether a virtual IP is missing, as after a change of subnet, or is not its own."""
     return any(_broken_network(tx, vip) for vip in service.endpoint.virtual_ips)
 
 

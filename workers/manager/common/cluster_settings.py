@@ -12,9 +12,8 @@ from swarmd.api.protos.settings_pb2 import (
 )
 from swarmd.api.protos.settings_pb2_grpc import SettingsServicer
 from swarmd.api.settings import cluster_settings
-from swarmd.api.settings.cluster_settings import DEFINITIONS, ClusterSettings, Definition
+from swarmd.api.settings.cluster_settings import DEFINITIONS, ClusterSettings
 from swarmd.common.logs import fields, get_logger
-from swarmd.errors import FailedPreconditionError
 from swarmd.store import ReadTx, Store, WriteTx
 
 log = get_logger(__name__)
@@ -28,7 +27,6 @@ def read(tx: ReadTx) -> ClusterSettings:
 def write(tx: WriteTx, values: Mapping[str, str]) -> None:
     """Store valid values. An empty value restores the default."""
     for name, text in sorted(values.items()):
-        _check_managers(tx, DEFINITIONS[name], text)
         old = tx.settings.get(name)
         if not (value := text.strip()):
             if old is not None:
@@ -37,15 +35,6 @@ def write(tx: WriteTx, values: Mapping[str, str]) -> None:
             tx.settings.create(Setting(id=name, value=value))
         elif old.value != value:
             tx.settings.update(Setting(id=name, meta=old.meta, value=value))
-
-
-def _check_managers(tx: WriteTx, setting: Definition, text: str) -> None:
-    """Reject a value that an older manager would ignore if it became the leader."""
-    if setting.feature and setting.read(text) != setting.read(""):
-        try:
-            tx.check_readable(setting.feature)
-        except FailedPreconditionError as error:
-            raise FailedPreconditionError(f"{setting.flag}: {error}") from error
 
 
 def _stored(tx: ReadTx) -> dict[str, str]:

@@ -21,7 +21,6 @@ def scale(service: api.Service, spec: api.ServiceSpec) -> None:
 
 def start(tx: WriteTx, service: api.Service, old: api.Service, count: int, now: float) -> None:
     """Limit the update from `old` to `service` to `count` replicas."""
-    tx.check_readable(canaries.FEATURE)
     if canaries.is_active(old):  # the other replicas still have the spec from before that canary
         service.previous_spec.CopyFrom(revisions.with_scale_of(old.previous_spec, service.spec))
         service.previous_spec_version.CopyFrom(old.previous_spec_version)

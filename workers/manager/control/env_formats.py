@@ -1,18 +1,16 @@
 """Choose the format in which a service reads each of its `.env` secrets.
 
 Only the manager has both the spec and the data. It selects format 2 only if the file has another
-meaning in it, so that other services keep their tasks and can still run on 0.5.0. Restarts and
-rollbacks do not pass through here: they keep the format in their spec.
+meaning in it, so that other services keep their tasks. Restarts and rollbacks do not pass through
+here: they keep the format in their spec.
 """
 
 from functools import partial
 
 from swarmd import api
-from swarmd.api import tasks
 from swarmd.api.runtime import env_files, secret_env
-from swarmd.api.settings import kinds, options
 from swarmd.errors import InvalidArgumentError
-from swarmd.store import ReadTx, by
+from swarmd.store import ReadTx
 
 
 def select_for_new_secrets(tx: ReadTx, spec: api.ServiceSpec, service_id: str = "") -> None:
@@ -46,11 +44,7 @@ def select_for_deployment(
         expands = _needs_format_2(secret)
         if expands and service and name in stored and not secret_env.expands(stored[name]):
             subject = f"${{NAME}} in secret {name}"
-            older = _older_nodes(tx, service)
-            if older and (_is_opaque(secret) or env_files.has_old_syntax(secret.data)):
-                expands = False
-                warnings.append(f"{subject} is not expanded yet: upgrade {older} and deploy again")
-            elif _is_opaque(secret):
+            if _is_opaque(secret):
                 warnings.append(f"{subject} is now expanded, which can change any of its variables")
             elif changed := _changed_names(tx, spec, reference):
                 warnings.append(env_files.describe_expansion(f"secret {name}", changed))
@@ -87,13 +81,3 @@ def _changed_names(tx: ReadTx, spec: api.ServiceSpec, reference: api.SecretRefer
     except InvalidArgumentError:
         return []
     return [name for name in new if new[name] != old[name]]
-
-
-def _older_nodes(tx: ReadTx, service: api.Service) -> str:
-    """Name the nodes because of which format 2 would be refused, or would displace a task."""
-    feature = options.ENV_FORMAT_2.feature
-    older = kinds.unaware(feature, tx.nodes.find(by.role(api.NodeRole.MANAGER)))
-    current = filter(tasks.is_wanted_job, tx.tasks.find(by.service(service.id)))
-    hosts = filter(None, map(tx.nodes.get, {task.node_id for task in current}))
-    older += (node for node in hosts if not kinds.reads(node, feature))
-    return ", ".join(sorted({node.description.hostname or node.id for node in older}))

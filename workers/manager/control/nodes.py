@@ -7,7 +7,6 @@ from cryptography import x509
 
 from swarmd import api
 from swarmd.api import nodes, times
-from swarmd.api.settings import option_support
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.rpc.forward import FORCE
 from swarmd.store import ReadTx, WriteTx, by, get_cluster
@@ -150,8 +149,9 @@ def _why_not_promotable(tx: WriteTx, node: api.Node) -> str:
     """Return why the node cannot be a manager, or "" if it can or has not registered yet."""
     if not nodes.is_described(node) or nodes.forms_quorum(node):
         managers = tx.nodes.find(by.role(api.NodeRole.MANAGER))
-        old_etcd = nodes.why_too_old(nodes.etcd_version(node), managers)
-        return old_etcd or option_support.why_cannot_manage(node, tx.services.find())
+        if nodes.is_outdated(node):
+            return nodes.OUTDATED
+        return nodes.why_too_old(nodes.etcd_version(node), managers)
     if nodes.is_foreign(node):
         return (
             "it does not run swarmd, and other implementations such as Docker Engine cannot be"

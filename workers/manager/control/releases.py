@@ -9,13 +9,11 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.api.protos.revisions_pb2_grpc import ReleasesServicer
 from swarmd.api.releases import deployments, rollbacks
-from swarmd.api.settings import kinds
 from swarmd.common import ids
 from swarmd.common.clock import Clock
 from swarmd.errors import FailedPreconditionError, NotFoundError
-from swarmd.store import ReadTx, Store, WriteTx
+from swarmd.store import Store, WriteTx
 from workers.manager.common.history import (
-    recording,
     retention,
     secret_rotation,
     service_history,
@@ -45,9 +43,7 @@ class ReleasesApi(ReleasesServicer):
         secrets = secret_rotation.of_service(tx, service, self._clock.now())
         restored = {item.number: secret_rotation.keep(tx, item, secrets) for item in history}
         problems = {number: restore.find_problem(tx, item) for number, item in restored.items()}
-        response = messages.ListRevisionsResponse(
-            revisions=history, problems=_non_empty(problems), warning=_recording_warning(tx)
-        )
+        response = messages.ListRevisionsResponse(revisions=history, problems=_non_empty(problems))
         response.revisions[-1].failed = verdict.is_bad(tx, service, self._clock.now())
         operation = tx.deployments.get(history[-1].note.origin.client)
         is_deployed = operation is not None and operation.action == Deployment.DEPLOY
@@ -75,7 +71,6 @@ class ReleasesApi(ReleasesServicer):
         return messages.ListStackRevisionsResponse(
             revisions=history,
             problems=_non_empty(problems),
-            warning=_recording_warning(tx),
             directory=stack.directory,
             earlier_directories=stack.earlier_directories,
             file_choices=stack.file_choices,
@@ -103,7 +98,6 @@ class ReleasesApi(ReleasesServicer):
         note.origin.client, note.origin.deploys_stack = ids.new_id(self._rng), True
 
         def change(tx: WriteTx) -> messages.RestoreStackResponse:
-            tx.check_readable("revision")  # otherwise the history may be out of date
             history = restore.read_stack(tx, request.name, self._clock.now())
             number = request.number or stack_targets.choose(tx, history)
             target = Deployment.Checkpoint(revision=number, replicas=request.replicas)
@@ -153,13 +147,3 @@ class ReleasesApi(ReleasesServicer):
 
 def _non_empty(problems: dict[int, str]) -> dict[int, str]:
     return {number: problem for number, problem in problems.items() if problem}
-
-
-def _recording_warning(tx: ReadTx) -> str:
-    hosts = sorted(node.description.hostname or node.id for node in recording.outdated_managers(tx))
-    if not hosts:
-        return ""
-    return (
-        f"changes are not recorded until every manager runs swarmd {kinds.SINCE['revision']}:"
-        f" upgrade {', '.join(hosts)}"
-    )

@@ -1,6 +1,5 @@
 """Restore revisions of services and stacks."""
 
-import copy
 from collections.abc import Collection, Mapping, Sequence
 from random import Random
 
@@ -15,12 +14,11 @@ from swarmd.api.protos.revisions_pb2 import (
     StackHistory,
     StackRevision,
 )
-from swarmd.api.releases import _builds, revisions
+from swarmd.api.releases import revisions
 from swarmd.api.replicas.releases import has_release
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmError
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.history import (
-    builds,
     deleted_uploads,
     migrations,
     record_removal,
@@ -231,9 +229,6 @@ def _restore(
     note: RevisionNote,
     target: Deployment.Checkpoint,
 ) -> bool:
-    if _builds.is_rebuilt(revision.spec, service.spec) and builds.needs_id(tx, service):
-        revision = copy.deepcopy(revision)
-        revision.spec.task.container.image = _builds.of_spec(revision.spec)
     if not revisions.is_same(revision.spec, service.spec):
         spec = _with_state(
             _released(revisions.restored_spec(revision.spec, service), service), target

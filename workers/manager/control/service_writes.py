@@ -347,9 +347,8 @@ def _create(tx: WriteTx, service: api.Service) -> api.Service:
 def _force_update_for_options(service: api.Service, old: api.Service) -> None:
     """Replace the tasks if the update changes their build, or an option that applies at a start.
 
-    The orchestrators could compare labels instead, but older releases left tasks running with
-    outdated labels, and an upgrade must not restart those. Managers of all releases honor the
-    counter. Jobs do not need it, because each run has new tasks.
+    The orchestrators could compare labels instead, but stored tasks can have outdated labels,
+    and an upgrade must not restart those. Jobs do not need it, because each run has new tasks.
     """
 
     def starts_like(other: api.ServiceSpec) -> bool:

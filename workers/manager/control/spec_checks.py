@@ -7,9 +7,9 @@ from typing import Final, NamedTuple
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.lifecycle import dependencies, health_checks
-from swarmd.api.networking import listening, proxy_settings
+from swarmd.api.networking import listening
 from swarmd.api.runtime import images, replica_data
-from swarmd.api.settings import option_support, options
+from swarmd.api.settings import options
 from swarmd.errors import FailedPreconditionError, UnimplementedError
 from swarmd.store import WriteTx
 from workers.manager.common.ipam import drivers
@@ -107,17 +107,6 @@ def _identity(change: Change) -> None:
         raise UnimplementedError("renaming services is not supported")
 
 
-def _managers(change: Change) -> None:
-    """Reject a newly used option that an older manager would ignore if it became the leader."""
-    for option in option_support.required(change.spec, change.old):
-        try:
-            change.tx.check_readable(option.feature)
-        except FailedPreconditionError as error:
-            raise FailedPreconditionError(f"{option.label}: {error}") from error
-        if option.feature == options.ROUTING_FEATURE:
-            proxy_settings.check_nodes(change.tx.nodes.find(), option.label)
-
-
 def _node_loss(change: Change) -> None:
     service = api.Service(id=change.service_id, spec=change.spec)
     service_checks.check_node_loss(change.tx, service, change.stored)
@@ -148,7 +137,6 @@ CHECKS: Final = (
     Check(lambda c: references.check_secret_variables(c.tx, c.spec)),
     Check(lambda c: references.check_configs_exist(c.tx, c.spec.task.container)),
     Check(_identity),
-    Check(_managers),
     Check(_node_loss),
     Check(_dependencies_exist, in_rollback=False),
     Check(_no_cycle),

@@ -90,7 +90,7 @@ def awaits_run(tx: ReadTx, member: Member) -> bool:
     service = tx.services.get(member.service_id)
     if service is None or not _keeps_run(service):
         return False
-    return member.run in (0, services.job_iteration(service))  # Before 0.8.0, it is not recorded.
+    return member.run in (0, services.job_iteration(service))  # A stored member may lack it.
 
 
 def _keeps_run(service: api.Service) -> bool:

@@ -115,7 +115,6 @@ class Plan:
     def begin(self, origin: api.Service.Origin) -> None:
         """Store the deployment with its first changes. Raise Blocked if it has to wait."""
         tx, request = self.tx, self.request
-        tx.check_readable(deployments.KIND)
         self.deployment = deployment = Deployment(
             id=request.id,
             sequence=max((item.sequence for item in tx.deployments.find()), default=0) + 1,

@@ -16,16 +16,14 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.deployments_pb2_grpc import DeploymentsServicer
 from swarmd.api.releases import deployments
 from swarmd.api.releases.verdicts import Verdict
-from swarmd.api.settings import kinds
 from swarmd.common.clock import Clock
 from swarmd.errors import (
     FailedPreconditionError,
     InvalidArgumentError,
     NotFoundError,
     SwarmError,
-    UnimplementedError,
 )
-from swarmd.store import ReadTx, Select, Store, WatchOverflowError, WriteTx, by
+from swarmd.store import ReadTx, Select, Store, WatchOverflowError, WriteTx
 from workers.manager.common.write_retry import is_store_failure
 from workers.manager.control import domain_checks, service_writes
 from workers.manager.control.handlers import Context
@@ -34,7 +32,6 @@ from workers.manager.deployments.statuses import Status, get_status
 from workers.manager.relays.node_calls.server import NodeCallRelay
 
 _ID: Final = re.compile(r"[0-9a-z]{25}")
-_CHANGE_KIND: Final = "deployment.change"
 _MIN_WAIT_SECONDS: Final = 0.5
 _MAX_WAIT_SECONDS: Final = 3.0
 _WAIT_SECONDS_PER_REPLICA: Final = 0.005
@@ -76,35 +73,26 @@ class DeploymentsApi(DeploymentsServicer):
         has_targets = bool(request.stacks or others or request.task_ids or request.all_service_ids)
         is_change = request.action == Deployment.SERVICE_CHANGE
         if is_change and request.service_ids and request.started_by and not has_targets:
-            return await self._operate(request.action, request, context, _CHANGE_KIND)
+            return await self._operate(request.action, request, context)
         actions = deployments.OPERATIONS if has_targets else (Deployment.START,)
         if request.action not in actions or has_targets == request.HasField("spec"):
             raise InvalidArgumentError("an operation needs an action, and either targets or a spec")
         await stopped_stacks.prepare(self._store.view(), request, self._relay)
-        return await self._operate(request.action, request, context, deployments.OPERATION_KIND)
+        return await self._operate(request.action, request, context)
 
     async def AwaitChanges(
         self, request: messages.AwaitChangesRequest, context: Context
     ) -> messages.StartDeploymentResponse:
-        return await self._operate(Deployment.SERVICE_CHANGE, request, context, _CHANGE_KIND)
+        return await self._operate(Deployment.SERVICE_CHANGE, request, context)
 
     async def StartRemoval(
         self, request: messages.StartRemovalRequest, context: Context
     ) -> messages.StartDeploymentResponse:
-        return await self._operate(Deployment.REMOVAL, request, context, _CHANGE_KIND)
+        return await self._operate(Deployment.REMOVAL, request, context)
 
     async def _operate(
-        self,
-        action: Deployment.Action.ValueType,
-        request: plans.Operation,
-        context: Context,
-        kind: str,
+        self, action: Deployment.Action.ValueType, request: plans.Operation, context: Context
     ) -> messages.StartDeploymentResponse:
-        """Start an operation, if every manager could continue it as the next leader."""
-        if hosts := _outdated_managers(self._store.view(), kind):
-            raise UnimplementedError(
-                f"this needs swarmd {kinds.SINCE[kind]} on every manager: upgrade {hosts}"
-            )
         general = messages.StartDeploymentRequest(
             id=request.id, action=action, timeout_seconds=request.timeout_seconds
         )
@@ -164,7 +152,6 @@ class DeploymentsApi(DeploymentsServicer):
         return messages.RejectDeploymentResponse()
 
     def _reject(self, stack: str, tx: WriteTx) -> None:
-        tx.check_readable(deployments.KIND)
         if not any(map(deployments.is_active, plans.history_of(tx, deployments.stack_lock(stack)))):
             plans.confirm_current(tx, stack, self._clock.now())
         outcomes.mark_attempt(tx, stack, failed=True)
@@ -220,8 +207,6 @@ class DeploymentsApi(DeploymentsServicer):
         response = messages.ListDeploymentsResponse(deployments=plans.history_of(tx, lock))
         for deployment in response.deployments:
             del deployment.members[:], deployment.rollback_members[:]
-        if hosts := _outdated_managers(tx, deployments.KIND):
-            response.unsupported = f"upgrade {hosts}"
         return response
 
     async def CancelDeployment(
@@ -247,11 +232,6 @@ class DeploymentsApi(DeploymentsServicer):
 
         change = fail_if_blocked if request.only_if_blocked else cancel
         return messages.CancelDeploymentResponse(deployment=await self._store.update(change))
-
-
-def _outdated_managers(tx: ReadTx, kind: str) -> str:
-    outdated = kinds.unaware(kind, tx.nodes.find(by.role(api.NodeRole.MANAGER)))
-    return ", ".join(sorted(node.description.hostname or node.id for node in outdated))
 
 
 def _has_unstored_specs(deployment: Deployment) -> bool:

@@ -11,9 +11,9 @@ from swarmd.api import services, tasks, times
 from swarmd.api.lifecycle import moves, stopping
 from swarmd.api.protos.deployments_pb2 import AwaitChangesRequest, Deployment
 from swarmd.api.releases import canaries
-from swarmd.errors import InvalidArgumentError, UnimplementedError
+from swarmd.errors import InvalidArgumentError
 from swarmd.store import ReadTx, by
-from workers.manager.common.history import records, service_history, stack_history
+from workers.manager.common.history import service_history, stack_history
 from workers.manager.control import service_writes
 from workers.manager.deployments import changes, excuses, operations
 from workers.manager.orchestrators import start_order
@@ -33,9 +33,6 @@ def plan(tx: ReadTx, request: AwaitChangesRequest, deployment: Deployment, now: 
     for change in {item.service.id: item for item in request.changes}.values():
         changed.append(service := service_writes.get_service(tx, change.service.id))
         deployment.members.append(_new_member(tx, service, change, now))
-    if not any(records.can_have(tx, service) for service in changed):
-        # 0.1.0 cannot open a store with an operation, and scaling must not prevent a return to it.
-        raise UnimplementedError("a service without a history cannot have a stored operation")
     operations.describe(deployment, [member.name for member in deployment.members], changed)
     known = {member.name for member in deployment.members}
     while changed:

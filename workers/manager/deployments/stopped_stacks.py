@@ -3,7 +3,6 @@
 That stop is not stored. The node holds the stack's tasks, and only the node can release them.
 """
 
-import contextlib
 from collections.abc import Iterable, Iterator
 from typing import Final
 
@@ -13,7 +12,7 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.api.settings import options
-from swarmd.errors import FailedPreconditionError, UnimplementedError
+from swarmd.errors import FailedPreconditionError
 from swarmd.store import ReadTx, by
 from workers.manager.common.history import stack_history
 from workers.manager.relays.node_calls.server import NodeCallRelay
@@ -69,11 +68,8 @@ async def prepare(tx: ReadTx, request: StartOperationRequest, relay: NodeCallRel
     if relay is None or not is_start or request.HasField("spec"):
         return
     for node_id, stack in _find_closed(tx, request):
-        with contextlib.suppress(UnimplementedError):  # a node before 0.7.0 holds nothing
-            async with relay.open(
-                node_id, supervisor_programs.START_OPERATION, stack.encode()
-            ) as call:
-                await call.response()
+        async with relay.open(node_id, supervisor_programs.START_OPERATION, stack.encode()) as call:
+            await call.response()
 
 
 def _check_stop(tx: ReadTx, request: StartOperationRequest) -> None:

@@ -23,10 +23,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes
-from swarmd.api.lifecycle import node_loss
 from swarmd.api.networking import addresses
 from swarmd.api.protos.node_loss_pb2 import FollowProbesResponse, ReportProbesRequest
-from swarmd.api.settings import kinds
 from swarmd.common.clock import Clock
 from swarmd.rpc.sockets import split_host_port
 from swarmd.store import Committed, Select, Store, Watcher, get_cluster
@@ -57,7 +55,7 @@ class _Suspect:
 def probe_address(node: api.Node) -> str:
     """Return the IP address at which to probe a node, or "" if it is not probed."""
     is_up = not (nodes.is_down(node) or nodes.announced_shutdown(node))
-    if not (is_up and kinds.reads(node, node_loss.PROBE_FEATURE)):
+    if not is_up or nodes.is_foreign(node):
         return ""
     # A manager's agent connects to it over loopback.
     for text in (node.status.addr, split_host_port(node.manager_status.addr)[0]):

@@ -17,7 +17,7 @@ from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
-from swarmd.errors import FailedPreconditionError, SwarmError
+from swarmd.errors import SwarmError
 from swarmd.store import ReadTx, Store, WriteTx, get_cluster
 from workers.manager.common import cluster_settings
 from workers.manager.dispatcher.sessions import Sessions
@@ -90,9 +90,6 @@ class MassFailure:
         while (pause := self._evaluate(expired)) is not None:
             try:
                 await self._store.update(lambda tx: tx.pauses.create(pause))
-            except FailedPreconditionError as error:  # a manager runs an older release
-                log.warning("cannot pause rescheduling", extra=fields(reason=error))
-                return
             except SwarmError as error:
                 log.warning("failed to pause rescheduling; retrying", extra=fields(reason=error))
                 await self._clock.sleep(_POLL_SECONDS)

@@ -172,7 +172,7 @@ def apply_status(task: api.Task, status: api.TaskStatus, manager_id: str, now: f
     before = task.status
     after = api.TaskStatus()
     after.CopyFrom(status)
-    if tasks.reports_shutdown(after):  # reported as a failure for the sake of older managers
+    if tasks.reports_shutdown(after):  # reported as a failure for the sake of Docker's managers
         after.state, after.err = api.TaskState.SHUTDOWN, ""
     # A node that boots without a manager runs such a task again, and reports the new result.
     is_boot_result = TaskLabel.AWAITS_BOOT.read(task) and after.state > api.TaskState.RUNNING

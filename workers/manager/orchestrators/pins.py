@@ -10,14 +10,13 @@ from swarmd.api import tasks
 from swarmd.api.jobs import runs
 from swarmd.api.replicas import traits
 from swarmd.api.runtime import replica_data
-from swarmd.api.settings import kinds, options
+from swarmd.api.settings import options
 from swarmd.common.clock import Clock
 from swarmd.store import AnyChange, Deleted, Select, Store, Updated, WriteTx, by
 from workers.manager.common.loop import Change, Loop
 from workers.manager.common.placement import affinity, data_homes
 
 MAX_REMOVED_REPLICAS: Final = 1000
-_KIND: Final = "pin"
 _REMOVED: Final = "removed"
 
 
@@ -32,31 +31,25 @@ class Pins(Loop):
         return (
             Select(api.Service, {Updated, Deleted}, _changes_pins),
             Select(api.Task, {Updated}, self._starts_pinned_task),
-            Select(api.Node, {Updated}, _may_complete_upgrade),
         )
 
     async def resync(self) -> None:
-        self._plan_all()
-
-    def handle_event(self, event: AnyChange) -> None:
-        if isinstance(event.object, api.Task):
-            self._changes.append(partial(_store_pin, task=event.object))
-        elif isinstance(event.object, api.Service):
-            self._plan_service(event.object.id)
-        else:
-            self._plan_all()
-
-    async def reconcile(self) -> None:
-        changes, self._changes = self._changes, []
-        await self.commit(changes)
-
-    def _plan_all(self) -> None:
         tx = self.store.view()
         service_ids = {
             service.id for service in tx.services.find() if affinity.remembers_nodes(service)
         }
         for service_id in sorted(service_ids | {pin.service_id for pin in tx.pins.find()}):
             self._plan_service(service_id)
+
+    def handle_event(self, event: AnyChange) -> None:
+        if isinstance(event.object, api.Task):
+            self._changes.append(partial(_store_pin, task=event.object))
+        else:
+            self._plan_service(event.object.id)
+
+    async def reconcile(self) -> None:
+        changes, self._changes = self._changes, []
+        await self.commit(changes)
 
     def _plan_service(self, service_id: str) -> None:
         tx = self.store.view()
@@ -84,15 +77,6 @@ def _changes_pins(event: Any) -> bool:
     return any(rule(event.object) != rule(old) for rule in rules)
 
 
-def _may_complete_upgrade(event: Any) -> bool:
-    new, old = event.object, event.old
-    is_manager = old.role == api.NodeRole.MANAGER
-    changed = new.role != old.role or any(
-        kinds.reads(new, kind) != kinds.reads(old, kind) for kind in (_KIND, replica_data.KIND)
-    )
-    return bool(is_manager and changed)
-
-
 def _store_pin(tx: WriteTx, task: api.Task) -> None:
     service = tx.services.get(task.service_id)
     if not affinity.remembers_nodes(service) or runs.is_failure_hook(task):
@@ -115,10 +99,9 @@ def _write_pin(tx: WriteTx, task: api.Task, *, is_live: bool) -> None:
     pin = affinity.new_pin(task.service_id, task.slot, task.node_id)
     pin.replica, pin.local_data[:] = replica_data.name_of(task), traits.local_data(task)
     if (stored := tx.pins.get(pin.id)) is None:
-        if not kinds.unaware(_KIND, tx.nodes.find(by.role(api.NodeRole.MANAGER))):
-            tx.pins.create(pin)
+        tx.pins.create(pin)
     elif is_live:
-        # The replica may have moved while the option was not set, or under an older manager.
+        # The replica may have moved while the option was not set.
         pin.meta.CopyFrom(stored.meta)
         if pin != stored:
             tx.pins.update(pin)

@@ -40,7 +40,6 @@ class Recorder(MonotonicLoop):
             Select(api.Service),
             Select(api.Task, {Updated}, self._is_relevant),
             Select(api.Task, {Updated}, _reports_build),
-            Select(api.Node, where=_may_add_support),
         )
 
     def _is_relevant(self, event: Any) -> bool:
@@ -59,8 +58,6 @@ class Recorder(MonotonicLoop):
         changed = event.object
         if isinstance(changed, api.Service):
             self.queue(changed.id)
-        elif isinstance(changed, api.Node):
-            self.queue(*sorted(self._unproven))
         elif _reports_build(event):
             self.queue(changed.service_id)
         elif changed.desired_state == api.TaskState.REMOVE:
@@ -97,11 +94,7 @@ class Recorder(MonotonicLoop):
         revision = service_history.read(tx, service)[-1]
         if records.is_proved(tx, revision):
             return
-        seconds = (
-            _seconds_to_record(tx, service, self.clock.now())
-            if records.can_have(tx, service)
-            else None
-        )
+        seconds = _seconds_to_record(tx, service, self.clock.now())
         if seconds == 0:
             self._changes.append(partial(write, working=revision, now=self.clock.now()))
             return
@@ -116,13 +109,6 @@ class Recorder(MonotonicLoop):
 
 def _reports_build(event: Any) -> bool:
     return bool(event.object.status.build.image_id != event.old.status.build.image_id)
-
-
-def _may_add_support(event: Any) -> bool:
-    """Return whether a manager may have been upgraded, demoted or removed."""
-    node, old = event.object, getattr(event, "old", None)
-    is_changed = old is None or (old.role, old.description) != (node.role, node.description)
-    return is_changed and (old or node).role == api.NodeRole.MANAGER
 
 
 def _seconds_to_record(tx: ReadTx, service: api.Service, now: float) -> float | None:

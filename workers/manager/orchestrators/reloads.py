@@ -3,7 +3,7 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import tasks
+from swarmd.api import nodes, tasks
 from swarmd.api.lifecycle import reloads
 from swarmd.api.releases import artifacts
 from swarmd.api.runtime import secret_env
@@ -22,7 +22,7 @@ def reload(tx: WriteTx, service: api.Service, task: api.Task, now: float) -> api
     if not reloads.is_configured(service.spec):
         return None
     node = tx.nodes.get(task.node_id)
-    if not _is_stable(task, now) or node is None or not options.is_supported(_OPTION, node):
+    if not _is_stable(task, now) or node is None or nodes.is_foreign(node):
         return None
     current, desired = task.spec.container, service.spec.task.container
     if _targets(desired) != _targets(current) or _may_change_variables(tx, current, desired):

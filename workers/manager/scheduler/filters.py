@@ -12,13 +12,13 @@ from functools import lru_cache
 from typing import Final
 
 from swarmd import api
-from swarmd.api import networks, tasks
+from swarmd.api import networks, nodes, tasks
 from swarmd.api.networking import listening
-from swarmd.api.runtime import confinement, images, log_drivers, task_logs
+from swarmd.api.runtime import confinement, images
 from swarmd.api.scheduling import pairs
 from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.api.settings import kinds, options
+from swarmd.api.settings import options
 from workers.manager.common.placement import constraints
 from workers.manager.scheduler.node_info import Demand, NodeInfo
 from workers.manager.scheduler.volumes import VolumeSet, cluster_mounts
@@ -65,7 +65,7 @@ def named_filters(
         "resources": _resources(demand),
         "plugin": _plugins(task),
         "engine": _engine(task),
-        "version": _version(task),
+        "options": _options(task),
         "sandbox": _sandbox(task),
         "bind address": _bind_address(task),
         "constraint": _constraints(task),
@@ -166,11 +166,7 @@ def _describe_providers(task: api.Task) -> str:
 
 def required_plugins(task: api.Task) -> list[tuple[str, str]]:
     """Return the (type, name) of each plugin that the task requires, except for Docker's logs."""
-    required = [*_volume_plugins(task), *_network_plugins(task)]
-    is_forwarded = task.spec.log_driver.name in log_drivers.FORWARDING
-    if is_forwarded and images.is_host(task.spec.container.image):
-        required.append((kinds.PLUGIN, task_logs.FEATURE))
-    return required
+    return [*_volume_plugins(task), *_network_plugins(task)]
 
 
 def engine_log_driver(task: api.Task) -> str:
@@ -246,16 +242,14 @@ def _engine(task: api.Task) -> Filter | None:
     return _NEEDS_DOCKER
 
 
-def _version(task: api.Task) -> Filter | None:
-    """Reject nodes whose agent would ignore one of the task's options."""
-    required = options.node_requirements(task)
-    if not required:
+def _options(task: api.Task) -> Filter | None:
+    """Reject the Docker Engine nodes, if they would ignore one of the task's options."""
+    if not (names := ", ".join(option.label for option in options.needing_swarmd(task))):
         return None
-    names = ", ".join(option.label for option in required)
     return Filter(
-        lambda node: all(options.is_supported(option, node.node) for option in required),
-        f"swarmd is too old for {names} on {{}}",
-        ("version", names),
+        lambda node: not nodes.is_foreign(node.node),
+        f"{names} needs swarmd, which is missing on {{}}",
+        ("options", names),
     )
 
 

@@ -108,7 +108,7 @@ class NodeInfo:
         """Replace the node object and recompute the free resources."""
         self.node = node
         self.version = node.meta.version.index
-        self.ready = nodes.can_take_tasks(node)
+        self.ready = nodes.can_take_tasks(node) and not nodes.is_outdated(node)
         self.engines = _engines(node)
         self.problems = node_problems.of(node)
         self.impaired = node_problems.impaired_engines(self.problems)

@@ -16,7 +16,7 @@ from swarmd.api.protos.explain_pb2 import FilterVerdict, NodeVerdict, Placement
 from swarmd.api.runtime import confinement
 from swarmd.api.scheduling.engines import engine_of
 from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.api.settings import kinds, options
+from swarmd.api.settings import options
 from workers.manager.common.placement import constraints
 from workers.manager.scheduler import filters, holds
 from workers.manager.scheduler.filters import Filter
@@ -166,12 +166,9 @@ def _explain_engine(query: Query, node: NodeInfo) -> str:
     return f"needs {engine_of(query.task)}, has {', '.join(sorted(node.engines))}"
 
 
-def _explain_version(query: Query, node: NodeInfo) -> str:
-    return "; ".join(
-        f"{option.label} requires swarmd {kinds.SINCE[option.feature]}"
-        for option in options.node_requirements(query.task)
-        if not options.is_supported(option, node.node)
-    )
+def _explain_options(query: Query, _: NodeInfo) -> str:
+    names = ", ".join(option.label for option in options.needing_swarmd(query.task))
+    return f"Docker Engine would ignore {names}"
 
 
 def _explain_sandbox(query: Query, node: NodeInfo) -> str:
@@ -238,10 +235,7 @@ def _explain_networks(query: Query, node: NodeInfo) -> str:
 
 
 def _explain_encryption(_: Query, node: NodeInfo) -> str:
-    return (
-        networks.why_no_wireguard(node.node)
-        or "swarmd is too old for encrypted networks: upgrade it"
-    )
+    return networks.why_no_wireguard(node.node) or "the node has no WireGuard key"
 
 
 _DETAILS: Final[Mapping[str, Callable[[Query, NodeInfo], str]]] = {
@@ -254,7 +248,7 @@ _DETAILS: Final[Mapping[str, Callable[[Query, NodeInfo], str]]] = {
     "resources": _explain_resources,
     "plugin": _explain_plugins,
     "engine": _explain_engine,
-    "version": _explain_version,
+    "options": _explain_options,
     "sandbox": _explain_sandbox,
     "bind address": lambda _query, _node: "Docker Engine opens a port on all addresses",
     "constraint": _explain_constraints,

@@ -9,6 +9,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import conditions, labels, tasks, times
+from swarmd.api.task_labels import TaskLabel
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from tests.fakes.dispatcher import Type, change
@@ -172,7 +173,7 @@ async def test_backoff_is_limited(tmp_path, label, limit):
 @virtual_time
 async def test_max_attempts_counts_manager_and_earlier_agents(tmp_path):
     node, task = Node(tmp_path), make_task(max_attempts=3)
-    task.annotations.labels[labels.RESTART_ATTEMPT] = "1"
+    task.annotations.labels[TaskLabel.RESTART_ATTEMPT.key] = "1"
     async with node.agent(task):
         await node.exit(task, then=60)
     async with node.agent():

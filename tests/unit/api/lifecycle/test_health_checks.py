@@ -58,9 +58,9 @@ def test_invalid_check(arguments, message):
 
 
 @pytest.mark.parametrize("setting", ["health-http=/", "health-tcp=auto", "health-action=withdraw"])
-def test_container_needs_a_current_node(setting):
-    (option,) = options.node_requirements(build(setting, [80], "nginx"))
-    assert not options.is_supported(option, api.Node())
+def test_container_needs_a_swarmd_node(setting):
+    (option,) = options.needing_swarmd(build(setting, [80], "nginx"))
+    assert setting.startswith(option.flag.removeprefix("--"))
 
 
 def test_one_off_task_is_not_checked():

@@ -70,7 +70,7 @@ async def test_readers_agree(name, monkeypatch, capsys):
 
         row = Program(json_form.encode(messages.program(case.summarize())))
         assert word == row.state.state
-        assert bool(problems) == row.state.has_problem == row.fields.get("is_down", False)
+        assert bool(problems) == row.state.has_problem
         assert bool(problems) == ("has a problem" in screens.describe_problems([row]))
         screens.show_table([row])
         assert 3 + len(problems) == len(capsys.readouterr().out.splitlines()), "one cause"

@@ -51,11 +51,11 @@ def test_label_without_a_reference_is_refused():
 
 
 @pytest.mark.parametrize("image", ["host", "nginx"])
-def test_task_needs_a_node_with_the_feature(image):
+def test_task_needs_a_swarmd_node(image):
     spec = service("secret_env: {A: a}, secret_env_file: b")
     spec.task.container.image = image
-    required = options.node_requirements(task_of(spec))
-    assert ["service.secret-env"] * 2 == [option.feature for option in required]
+    required = options.needing_swarmd(task_of(spec))
+    assert ["secret_env", "secret_env_file"] == [option.name for option in required]
 
 
 @pytest.mark.parametrize(("name", "secret"), [("A", "a"), ("OTHER", "b")])

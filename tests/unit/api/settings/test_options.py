@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.networking import listening
-from swarmd.api.settings import kinds, options, service_warnings
+from swarmd.api.settings import options, service_warnings
 
 
 def spec(labels: dict[str, str], container: dict[str, str] | None = None) -> api.ServiceSpec:
@@ -106,15 +106,6 @@ def test_agents_receive_valid_bind_addresses(stored: str, sent: str):
         service.spec.endpoint.ports.add(published_port=requested)
         service.endpoint.ports.add(published_port=allocated)
     assert sent == listening.effective_label(service)
-
-
-def test_new_process_options_require_a_new_node():
-    labels = {"swarmd.nice": "5", "swarmd.umask": "077", "swarmd.notify": "false"}
-    (required,) = options.node_requirements(task(labels))
-    node = api.Node()
-    assert ("nice", False) == (required.name, options.is_supported(required, node))
-    kinds.describe(node.description)
-    assert options.is_supported(required, node)
 
 
 def test_network_settings_that_swarmd_ignores_are_reported():

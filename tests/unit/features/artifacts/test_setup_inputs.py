@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.releases import artifacts
-from swarmd.api.settings import kinds, option_support, options, service_warnings
+from swarmd.api.settings import options, service_warnings
 from swarmd.errors import InvalidArgumentError
 from tests.support.objects.compose import service
 
@@ -62,15 +62,6 @@ def test_invalid_setting_is_rejected(spec, message):
 def test_variable_that_the_service_does_not_set_is_reported():
     (warning,) = service_warnings.of_spec(spec_of("A=1", env="A,TYPO"))
     assert "does not get TYPO" in warning
-
-
-@pytest.mark.parametrize("values", [{"env": "A"}, {"secrets": "a"}, {"cpus": "0"}, {"memory": "0"}])
-def test_nodes_and_managers_of_0_3_0_do_not_qualify(values):
-    spec, node = spec_of(**values), api.Node()
-    node.description.engine.plugins.add(type=kinds.PLUGIN, name="service.artifact")
-    task = api.Task(spec=spec.task, service_annotations=spec.annotations)
-    for required in (options.node_requirements(task), option_support.required(spec)):
-        assert [True, False] == [options.is_supported(option, node) for option in required]
 
 
 def test_compose_names_a_secret_by_its_key():

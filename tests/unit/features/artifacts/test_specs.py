@@ -6,7 +6,7 @@ from swarmd import api
 from swarmd.api.labels import STACK
 from swarmd.api.releases import artifact_sources, artifacts
 from swarmd.api.runtime import host_tasks
-from swarmd.api.settings import kinds, option_support, options
+from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
 from tests.support.objects.compose import service, service_error
 
@@ -76,15 +76,6 @@ def test_release_name_is_stable():
     assert "aaaaaaaaaaaaaaaa-51e897222ca26885" == release.name
 
 
-@pytest.mark.parametrize("labels", [{"artifact": f"upload:a{PIN}"}, {"data_directory": "true"}])
-def test_older_nodes_are_not_eligible(labels):
-    spec = spec_of(**labels)
-    (option,) = options.node_requirements(
-        api.Task(spec=spec.task, service_annotations=spec.annotations)
-    )
-    assert not options.is_supported(option, api.Node())
-
-
 def test_compose_resolves_the_path_and_the_secret():
     secrets = "secrets: {token: {external: true, name: download}}"
     spec = service("x-swarmd: {artifact: ./app, artifact_secret: token}", secrets)
@@ -99,24 +90,6 @@ def test_setup_runs_once_for_each_directory_of_an_upload():
         return {artifacts.of_service(spec_of(artifact=text, **labels)).name for text in sources}
 
     assert (1, 3) == (len(names()), len(names(artifact_setup="make")))
-
-
-@pytest.mark.parametrize(
-    ("artifact", "directory", "version"),
-    [
-        (f"upload:app/#src{PIN}", "", "0.4.0"),
-        (f"upload:app{PIN}", "src", "0.4.0"),
-        (f"https://example.com/1#name=app{PIN}", "", "0.4.0"),
-        (f"https://example.com/app#src{PIN}", "/srv", "0.3.0"),
-        (f"upload:c#sharp{PIN}", "", "0.3.0"),
-    ],
-)
-def test_paths_inside_an_artifact_need_a_current_release(artifact, directory, version):
-    spec = spec_of(artifact=artifact)
-    spec.task.container.dir = directory
-    task = api.Task(spec=spec.task, service_annotations=spec.annotations)
-    for required in (options.node_requirements(task), option_support.required(spec)):
-        assert version == max(kinds.SINCE[option.feature] for option in required)
 
 
 @pytest.mark.parametrize(

@@ -56,7 +56,7 @@ async def test_ingress_port_without_routing_mesh_suggests_host_mode():
     async with run_allocator(ingress_network("i"), web, task := builders.task(web)) as store:
         stored = store.view().tasks.get(task.id)
         assert State.NEW == stored.status.state
-        assert stored.status.err.startswith(networks.UNAVAILABLE)
+        assert stored.status.err.startswith("network support is unavailable")
         assert "port 8080" in stored.status.err
         assert "mode=host" in stored.status.err
 
@@ -103,28 +103,6 @@ async def test_task_on_unsupported_network_waits_with_reason():
         stored = store.view().tasks.get(task.id)
         assert (State.NEW, 0) == (stored.status.state, len(stored.networks))
         assert "no node supports network front" in stored.status.err
-
-
-async def test_stranded_tasks_from_older_version_are_rejected():
-    """Docker Engine exits if it receives a task whose network has no driver or subnet."""
-    web = service_with_port(api.PortConfig.PublishMode.INGRESS)
-    bare = api.Network(id="i", spec=ingress_network("i").spec)
-    attached = [api.NetworkAttachment(network=bare)]
-    stranded = [
-        builders.task(web, state=state, node_id="n", networks=attached)
-        for state in (State.PENDING, State.ASSIGNED, State.PREPARING)
-    ]
-    completed = builders.task(web, state=State.COMPLETE, node_id="n", networks=attached)
-    async with run_allocator(bare, web, completed, *stranded) as store:
-        tasks = store.view().tasks
-        assert {State.REJECTED} == {tasks.get(task.id).status.state for task in stranded}
-        assert State.COMPLETE == tasks.get(completed.id).status.state
-
-
-async def test_missing_driver_state_is_filled_in():
-    old = builders.network("front")
-    async with run_allocator(old) as store:
-        assert "overlay" == store.view().networks.get(old.id).driver_state.name
 
 
 async def test_imported_network_keeps_its_tasks():

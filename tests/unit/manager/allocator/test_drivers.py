@@ -2,10 +2,8 @@
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.settings import kinds
 from tests.support.objects import builders, store_helpers
 from tests.unit.manager.allocator.harness import (
-    MANAGER,
     docker_node,
     network,
     running,
@@ -66,18 +64,6 @@ async def test_each_driver_has_an_ingress_and_services_keep_theirs():
         assert [docker_ingress] == _ingress_of(tx, later)
 
 
-async def test_native_network_waits_for_manager_upgrade():
-    new, old = swarmd_node(name="new", role=MANAGER), builders.node("old", role=MANAGER)
-    front = network("front")
-    web = service_on(front)
-    task = builders.task(web, slot=1)
-    async with running(new, old, front, web, task) as store:
-        assert "upgrade old" in store.view().tasks.get(task.id).status.err
-        await store_helpers.edit(store, old, lambda node: kinds.describe(node.description))
-        await settle()
-        assert new.id == store.view().tasks.get(task.id).node_id
-
-
 async def test_unavailable_driver_is_reported():
     front = network_with_driver("front", "engines")
     web = service_on(front)
@@ -132,23 +118,6 @@ async def test_encrypted_ingress_attaches_only_to_wireguard_nodes():
         await store_helpers.edit(store, plain, install)
         await settle()
         assert store.view().nodes.get(plain.id).attachments
-
-
-async def test_encrypted_network_waits_for_manager_upgrade():
-    """An older manager could place the tasks on nodes that do not encrypt traffic."""
-    new, old = swarmd_node(name="new", role=MANAGER), swarmd_node(name="old", role=MANAGER)
-    new.description.engine.plugins.add(type=networks.WIREGUARD, name="key")
-    plugins = [
-        plugin for plugin in old.description.engine.plugins if plugin.name != "network.encrypted"
-    ]
-    del old.description.engine.plugins[:]
-    old.description.engine.plugins.extend(plugins)
-    hidden, web, task = encrypted_workload()
-    async with running(new, old, hidden, web, task) as store:
-        assert "support encrypted overlay networks" in store.view().tasks.get(task.id).status.err
-        await store_helpers.edit(store, old, lambda node: kinds.describe(node.description))
-        await settle()
-        assert new.id == store.view().tasks.get(task.id).node_id
 
 
 def _overlay_networks(tx) -> list[api.Network]:

@@ -1,10 +1,8 @@
-"""Virtual IPs for services that a 0.2.0 manager created or may take over."""
+"""Virtual IPs for stored services that lack one."""
 
 from swarmd import api
-from swarmd.api.settings import kinds
 from tests.support.objects import builders
 from tests.unit.manager.allocator.harness import (
-    MANAGER,
     network,
     running,
     service_on,
@@ -23,24 +21,6 @@ def existing_service(front: api.Network, address: str = "") -> api.Service:
 def virtual_ips(store) -> list[str]:
     services = store.view().services.find()
     return sorted(vip.native_addr for service in services for vip in service.endpoint.virtual_ips)
-
-
-async def test_allocation_waits_until_all_managers_are_upgraded():
-    front, old = network("front", "10.5.0.0/24"), swarmd_node(role=MANAGER)
-    plugins = old.description.engine.plugins
-    plugins.remove(next(plugin for plugin in plugins if plugin.name == "network.vip"))
-
-    def upgrade(tx) -> None:
-        node = tx.nodes.copy(old.id)
-        kinds.describe(node.description)
-        tx.nodes.update(node)
-
-    services = (existing_service(front), service_on(front))
-    async with running(swarmd_node(role=MANAGER), old, front, *services) as store:
-        assert ["", ""] == virtual_ips(store)
-        await store.update(upgrade)
-        await settle()
-        assert ["10.5.0.2/24", "10.5.0.3/24"] == virtual_ips(store)
 
 
 async def test_upgrade_leaves_addresses_for_tasks():

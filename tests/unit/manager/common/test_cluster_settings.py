@@ -4,15 +4,12 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from swarmd import api
 from swarmd.api.protos.settings_pb2 import Setting, UpdateSettingsRequest
-from swarmd.api.settings import kinds
-from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.errors import InvalidArgumentError
 from swarmd.store import MemoryBackend, Store
 from swarmd.store.redaction import redact
 from tests.fakes.clock import FakeClock
-from tests.support.objects import builders
-from tests.support.objects.store_helpers import add, edit
+from tests.support.objects.store_helpers import add
 from workers.manager.common.cluster_settings import SettingsApi, read
 
 
@@ -79,22 +76,3 @@ async def test_values_of_a_later_release_are_preserved_and_fail_safe(store):
     assert "future" not in await update(store, alert_interval="1m")
     assert not read(store.view()).exec
     assert store.view().settings.get("future") is not None
-
-
-async def test_setting_is_rejected_while_a_manager_would_ignore_it(store):
-    await add(store, *(builders.node(name, role=api.NodeRole.MANAGER) for name in "ab"))
-    with pytest.raises(FailedPreconditionError, match="on every manager: upgrade a, b"):
-        await update(store, exec="disabled")
-
-
-async def test_alert_format_needs_support_on_every_manager(store):
-    new, old = (builders.node(name, role=api.NodeRole.MANAGER) for name in ("new", "old"))
-    kinds.describe(new.description)
-    old.description.engine.plugins.add(type=kinds.PLUGIN, name="setting")
-    await add(store, new, old)
-    with pytest.raises(FailedPreconditionError, match=r"^--alert-format: .*0\.4\.0.*upgrade old$"):
-        await update(store, alert_webhook="http://127.0.0.1/", alert_format="ntfy")
-    assert len(store.view().settings) == 0
-    assert (await update(store, alert_format="json"))["alert_format"] == "json"
-    await edit(store, old, lambda node: kinds.describe(node.description))
-    assert (await update(store, alert_format="ntfy"))["alert_format"] == "ntfy"

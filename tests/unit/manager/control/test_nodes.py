@@ -284,7 +284,8 @@ async def test_second_manager_can_be_demoted(
         ([], "it does not run swarmd, and other implementations such as Docker Engine"),
         ([("Volume", "local"), ("Network", "overlay")], "it does not run swarmd"),
         ([("Engine", "supervisor")], "its host has no etcd 3.4 or newer on PATH"),
-        ([("Engine", "docker"), ("Quorum", "etcd-3.4.23")], ""),
+        ([("Store", "record"), ("Quorum", "etcd-3.4.23")], "swarmd is older than 0.8.0"),
+        ([("Store", "task.build"), ("Quorum", "etcd-3.4.23")], ""),
     ],
 )
 async def test_promotion_requires_quorum_support(

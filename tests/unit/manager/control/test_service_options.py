@@ -5,8 +5,7 @@ from typing import Any
 import pytest
 
 from swarmd import api
-from swarmd.api.tasks import PINNED_TO
-from swarmd.errors import Status
+from swarmd.api.conditions import TaskCondition
 from swarmd.store import Store
 from tests.support.objects import builders
 from tests.unit.manager.control.calls import (
@@ -126,14 +125,6 @@ async def test_changing_a_scheduled_job_does_not_run_it(control: ControlServicer
     assert job.job_status.job_iteration.index == 0
 
 
-async def test_new_options_require_upgraded_managers(control: ControlServicer, store: Store):
-    await put(store, builders.node("m2", role=api.NodeRole.MANAGER))
-    status, message = await call_error(create_service(control, **fields("pin=true")))
-    assert status == Status.FAILED_PRECONDITION
-    assert message.startswith("swarmd.pin: ")
-    assert "needs swarmd 0.3.0 on every manager" in message
-
-
 @pytest.mark.parametrize("mode", ["replicated", "global"])
 async def test_pinned_task_on_a_down_node_is_not_counted(
     control: ControlServicer, store: Store, mode: str
@@ -145,7 +136,7 @@ async def test_pinned_task_on_a_down_node_is_not_counted(
         id="a",
         service_id=service.id,
         node_id=node.id,
-        status={"state": "RUNNING", "err": PINNED_TO},
+        status={"state": "RUNNING", "err": TaskCondition.PINNED.prefix},
     )
     await put(
         store, node, lost, api.Task(id="b", service_id=service.id, status={"state": "RUNNING"})

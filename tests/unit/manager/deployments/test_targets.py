@@ -8,7 +8,6 @@ from swarmd import api
 from swarmd.api import labels
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.api.releases import rollbacks as rule
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc import rollbacks
 from tests.unit.manager.common.history.releases import client, spec
@@ -137,12 +136,6 @@ async def test_undone_replica_count_leaves_a_revision(plane):
     assert Deployment.ROLLED_BACK == operation.state
     assert [1, 2, 3] == [item.number for item in (await plane.history()).revisions]
     assert "stays at revision 3" in (await target(plane)).nothing_to_undo
-
-
-def test_client_recognizes_a_replica_count_that_0_7_has_undone():
-    service = api.Service(spec=started(2), previous_spec=started(2))
-    history = [rule.Revision(number=number, spec=started(number)) for number in (1, 2)]
-    assert rule.choose(service, history).nothing_to_undo
 
 
 @pytest.mark.parametrize(("uptime", "version"), [(8, 1), (99, 2)])

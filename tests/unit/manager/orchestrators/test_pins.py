@@ -3,7 +3,6 @@
 import pytest
 
 from swarmd import api
-from swarmd.api.settings import kinds
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import service
 from tests.unit.manager.scheduler.cluster import node
@@ -87,18 +86,6 @@ async def test_pin_follows_a_live_task_that_an_older_manager_moved(cluster, stat
     await cluster.change(cluster.running(web)[0], move)
     await cluster.start_leader()
     assert [("1", node_id)] == pins(cluster)
-
-
-@pytest.mark.parametrize("change", ["upgrade", "demotion"])
-async def test_pins_are_stored_once_every_manager_can_read_them(cluster, change):
-    old = await add_older_manager(cluster)
-    await cluster.deploy(service(labels=PIN))
-    assert [] == pins(cluster)
-    if change == "upgrade":
-        await cluster.change(old, lambda stored: kinds.describe(stored.description))
-    else:
-        await cluster.change(old, lambda stored: setattr(stored, "role", api.NodeRole.WORKER))
-    assert [("1", "a")] == pins(cluster)
 
 
 async def test_replica_stays_on_its_node_before_the_pin_is_stored(cluster):

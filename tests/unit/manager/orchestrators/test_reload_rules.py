@@ -2,7 +2,8 @@
 
 import pytest
 
-from swarmd.api import tasks, times
+from swarmd.api import times
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.lifecycle import reloads
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import Update, config, service
@@ -89,7 +90,9 @@ async def test_task_that_is_still_starting_is_replaced(cluster):
 
 async def test_task_that_is_about_to_stop_is_replaced(cluster):
     web = await deploy(cluster)
-    await cluster.change(*cluster.running(web), lambda task: tasks.mark_stopping(task.status))
+    await cluster.change(
+        *cluster.running(web), lambda task: TaskCondition.STOPPING.write(task.status)
+    )
     assert not await is_reloaded(cluster, web)
 
 

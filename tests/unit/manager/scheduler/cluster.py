@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from swarmd import api
+from swarmd.api.settings import kinds
 from tests.support.objects import builders
 from workers.manager.scheduler.node_set import NodeSet
 from workers.manager.scheduler.placement import Placement
@@ -16,6 +17,8 @@ def node(name: str, *, engines: Sequence[str] = (), **fields: Any) -> api.Node:
     result.id = name
     for engine in engines:
         result.description.engine.plugins.add(type="Engine", name=engine)
+    if engines:
+        kinds.describe(result.description)
     return result
 
 

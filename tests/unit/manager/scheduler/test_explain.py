@@ -149,7 +149,8 @@ async def test_all_filters_run_and_closest_node_is_first(
     await store_helpers.add(store, task, node("far", state=api.NodeStatus.State.DOWN), node("near"))
     reply = await ExplainApi(store).ExplainTask(ExplainTaskRequest(task_id=task.id), None)
     assert ["near", "far"] == [item.hostname for item in reply.placement.nodes]
-    assert [False, True, False] == [verdict.passes for verdict in reply.placement.nodes[1].filters]
+    passes = [verdict.passes for verdict in reply.placement.nodes[1].filters]
+    assert [False, True, False] == passes
     expected = "1 node not available for new tasks; scheduling constraints not satisfied on 1 node"
     assert expected == reply.placement.reason
 
@@ -174,15 +175,15 @@ async def test_global_task_is_explained_only_for_its_node(store):
 
 
 async def test_encryption_detail_names_cause(store):
-    without_tools, old = node("n1"), node("n2")
+    without_tools, silent = node("n1"), node("n2")
     without_tools.description.engine.plugins.add(
         type=networks.NO_WIREGUARD, name="not installed: x"
     )
-    for item in (without_tools, old):
+    for item in (without_tools, silent):
         item.description.engine.plugins.add(type="Network", name=networks.NODES)
-    failures = await failed_filters(store, attach_encrypted(tasks(1)[0]), without_tools, old)
-    upgrade = "swarmd is too old for encrypted networks: upgrade it"
-    assert {"n1": {"encryption": "not installed: x"}, "n2": {"encryption": upgrade}} == failures
+    failures = await failed_filters(store, attach_encrypted(tasks(1)[0]), without_tools, silent)
+    unknown = "the node has no WireGuard key"
+    assert {"n1": {"encryption": "not installed: x"}, "n2": {"encryption": unknown}} == failures
 
 
 def attach_encrypted(task: api.Task) -> api.Task:
@@ -205,7 +206,7 @@ async def test_every_filter_has_its_detail():
     filters = named_filters(
         task, node_set.demand(task), node_set.volumes, {task.networks[0].network.id}
     )
-    assert set(verdicts._DETAILS) == {*filters, "pin", "version", "sandbox", "bind address"}
+    assert set(verdicts._DETAILS) == {*filters, "pin", "options", "sandbox", "bind address"}
 
 
 async def test_identical_pending_tasks_share_one_explanation(store):

@@ -16,7 +16,6 @@ from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote
 from swarmd.api.releases import _builds, canaries, revisions
 from swarmd.api.replicas.releases import has_release
-from swarmd.api.settings import kinds
 from swarmd.features import docker_objects
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.history import recording, records, service_history, stack_history
@@ -199,21 +198,13 @@ def _find_adopted(tx: ReadTx, service: api.Service, reports: list[api.Task]) -> 
     own = tx.tasks.find(by.service(service.id))
     known = {task.status.build.image_id for task in own if not task.build_choice.takes_tag}
     is_adopting = _is_adopting(service)
-    # Without a restart, only a container that 0.7.0 has restarted can have another build.
+    # Without a restart, only a container from before builds were recorded can have another build.
     for task in reports if is_adopting else filter(tasks.is_wanted, reports):
         report = task.status.build
         is_new = is_adopting and report.image_id not in known
         if report.image_id != recorded and (is_new or not report.lacks_recorded):
             return report.image_id
     return ""
-
-
-def needs_id(tx: ReadTx, service: api.Service) -> bool:
-    """Return whether an agent before 0.8.0 runs the service, and would start the tag's build."""
-    node_ids = {task.node_id for task in tx.tasks.find(by.service(service.id))}
-    return not all(
-        kinds.reads(node, "task.build") for node in filter(None, map(tx.nodes.get, node_ids))
-    )
 
 
 def describe_choice(service: api.Service, current: list[api.Task], *, is_restored: bool) -> str:

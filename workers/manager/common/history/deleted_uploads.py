@@ -5,20 +5,16 @@ the same files again adds a revision without the mark, which makes them all rest
 """
 
 from collections.abc import Iterable, Iterator
-from typing import Final
 
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.releases import artifacts
 from swarmd.store import ReadTx, WriteTx, by
 
-_KIND: Final = "revision.deleted-upload"
-
 
 def mark(tx: WriteTx, digest: str) -> None:
-    """Mark an upload as deleted. Raise if an older manager would ignore the mark."""
+    """Mark an upload as deleted."""
     for revision in list(_last_users(tx.revisions.find())):
         if _digest(revision) == digest and not revision.upload_deleted:
-            tx.check_readable(_KIND)
             marked = tx.revisions.copy(revision.id)
             marked.upload_deleted = True
             tx.revisions.update(marked)

@@ -2,8 +2,8 @@
 
 A change of a job discards the result of its last run. If that run had completed, the job therefore
 first records the revision with which each dependent works. Those revisions never wait for a later
-run. The numbers are stored in the dependents' records, which outlast the job, and also in the
-job for managers before 0.6.0.
+run. The numbers are stored in the dependents' records, which outlast the job, and in the job,
+because a record counts only for a dependent that has all its migrations.
 """
 
 from itertools import islice
@@ -29,7 +29,7 @@ _SAMPLE_SIZE: Final = 20  # bounds the work for each new replica of a large serv
 
 def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: RevisionNote) -> None:
     """Update the record in `new`. Call this before its revision is recorded."""
-    if not runs_once(tx, new) or recording.outdated_managers(tx):
+    if not runs_once(tx, new):
         new.ClearField("migration")
         return
     if _is_complete(tx, old):
@@ -116,7 +116,7 @@ def working_revision(tx: ReadTx, service: api.Service, job: api.Service) -> Revi
 def _known_number(
     tx: ReadTx, service: api.Service, job: api.Service, history: list[Revision]
 ) -> int:
-    """Return the newest revision for which there is evidence, or 0. Older managers record less."""
+    """Return the newest revision for which there is evidence, or 0."""
     known = {
         *(item.number for item in history if records.is_recorded(tx, item)),
         job.migration.dependents.get(service.id, 0),

@@ -11,7 +11,6 @@ from swarmd.api import supervisor_programs, times
 from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory, StackRevision
 from swarmd.api.releases import canaries, revisions
-from swarmd.api.settings import kinds
 from swarmd.store import ReadTx, WriteTx, by
 from swarmd.store.transaction import MAX_BYTES
 from workers.manager.common.history import retention, service_history, stack_history, verdict
@@ -75,15 +74,10 @@ def batch(tx: WriteTx) -> Iterator[_Batch]:
         retention.prune(tx, service_id)
 
 
-def outdated_managers(tx: ReadTx) -> list[api.Node]:
-    """Return the managers that cannot read the history. Nothing is recorded while there are any."""
-    return kinds.unaware("revision", tx.nodes.find(by.role(api.NodeRole.MANAGER)))
-
-
 def record_creation(tx: WriteTx, service: api.Service, note: RevisionNote) -> None:
     """Add a stored service to its stack's history. Only needed if `note` is not a deployment."""
     name = stack_history.stack_of(service.spec)
-    if name and not outdated_managers(tx):
+    if name:
         member = StackRevision.Member(service_id=service.id, revision=1)
         with batch(tx) as pending:
             stack = pending.read(tx, name, note, ignored_id=service.id)
@@ -98,7 +92,7 @@ def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: Revisio
     new.ClearField("origin")
     # An update must not fail because its history does not fit into the transaction.
     size = new.ByteSize() + old.spec.ByteSize() + new.spec.ByteSize()
-    if size > _MAX_SERVICE_BYTES or outdated_managers(tx):
+    if size > _MAX_SERVICE_BYTES:
         return
     with batch(tx) as pending:
         _add_revision(tx, pending, old, new, note)
@@ -132,7 +126,7 @@ def _add_revision(
 def record_undone(tx: WriteTx, service: api.Service, note: RevisionNote) -> None:
     """Give a rollback that has restored only a replica count its revision."""
     history = service_history.read(tx, service)
-    if history[-1].note.origin != note.origin and not outdated_managers(tx):
+    if history[-1].note.origin != note.origin:
         if tx.revisions.get(history[-1].id) is None:
             tx.revisions.create(history[-1])
         tx.revisions.create(service_history.following(history[-1], service, note))
@@ -142,7 +136,7 @@ def record_undone(tx: WriteTx, service: api.Service, note: RevisionNote) -> None
 def record_scale(tx: WriteTx, service: api.Service, before: int, note: RevisionNote) -> None:
     """Record that a file or a rollback has changed the replica count of a stored service."""
     name, key = stack_history.stack_of(service.spec), service.spec.annotations.name
-    if not name or before == service.deployed_scale.replicas or outdated_managers(tx):
+    if not name or before == service.deployed_scale.replicas:
         return
     number = service_history.read(tx, service)[-1].number
     member = StackRevision.Member(service_id=service.id, revision=number)
@@ -168,7 +162,7 @@ def record_removal(tx: WriteTx, service: api.Service, note: RevisionNote) -> Non
         ):
             pending.stacks.pop(name, None)
             retention.delete_stack(tx, stack_history.history_id(name))
-        elif name and not outdated_managers(tx):
+        elif name:
             stack = pending.read(tx, name, note)
             _store_current(tx, service, note)
             _remember_state(tx, stack, service)

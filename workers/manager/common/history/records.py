@@ -2,13 +2,11 @@
 
 from typing import Final
 
-from swarmd import api
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.protos.states_pb2 import ServiceRecord
 from swarmd.api.releases import revisions
 from swarmd.api.replicas import failures
-from swarmd.api.settings import kinds
-from swarmd.store import ReadTx, WriteTx, by
+from swarmd.store import ReadTx, WriteTx
 
 _FORMAT: Final = 1
 
@@ -27,15 +25,6 @@ def is_recorded(tx: ReadTx, revision: Revision) -> bool:
     )
 
 
-def can_have(tx: ReadTx, service: api.Service) -> bool:
-    """Return whether the service has a history, and all managers can read its record.
-
-    0.1.0 cannot open a store with a record, so an upgrade alone must not give its services one.
-    """
-    has_history = service.HasField("origin") or tx.revisions.has(by.service(service.id))
-    return has_history and not kinds.unaware("record", tx.nodes.find(by.role(api.NodeRole.MANAGER)))
-
-
 def write(
     tx: WriteTx,
     service_id: str,
@@ -46,7 +35,7 @@ def write(
 ) -> None:
     """Add to a service's record, or delete it if the service is gone."""
     old = tx.records.get(service_id)
-    if (service := tx.services.get(service_id)) is None:
+    if tx.services.get(service_id) is None:
         if old is not None:
             tx.records.delete(service_id)
         return
@@ -59,5 +48,5 @@ def write(
         record.working_at = now
     if failure and failure.at > record.last_failure.at:
         record.last_failure.CopyFrom(failure)
-    if record != old and can_have(tx, service):
+    if record != old:
         (tx.records.update if old else tx.records.create)(record)

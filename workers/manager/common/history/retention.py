@@ -78,7 +78,7 @@ def delete_stack(tx: WriteTx, history_id: str) -> None:
 
 
 def delete_orphans(tx: WriteTx, before: float) -> None:
-    """Delete the history that a large change, an interrupted one or an older manager left behind.
+    """Delete the history that a large or interrupted change has left behind.
 
     A stack without services is kept if it changed after `before`, because a deployment may have
     removed all its services before creating others.

@@ -86,7 +86,7 @@ def describe(tx: ReadTx, service: api.Service, restored: Revision | None) -> lis
 def retire(tx: WriteTx, secret: api.Secret) -> None:
     """Remember a value that an operator has replaced, even after its version is deleted."""
     stack = secret.spec.annotations.labels.get(labels.STACK)
-    if not stack or recording.outdated_managers(tx):
+    if not stack:
         return
     salt = hashlib.sha256(secret.id.encode()).digest()[:_SALT_BYTES]  # IDs are random
     history, mark = stack_history.read(tx, stack), _mark(salt, secret, _digest(secret))

@@ -91,6 +91,6 @@ def first_note(service: api.Service) -> RevisionNote:
 
 
 def _unrecorded_note(service: api.Service) -> RevisionNote:
-    """Describe a spec that was set while an older release was among the managers."""
+    """Describe a spec that has no stored revision, such as an imported one."""
     meta = service.meta
     return RevisionNote(time=meta.updated_at if service.spec_version.index else meta.created_at)

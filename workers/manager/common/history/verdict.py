@@ -70,7 +70,7 @@ def is_failing(tx: ReadTx, service: api.Service, now: float) -> bool:
     if canaries.as_update(service).update_status.state == api.UpdateStatus.PAUSED:
         return unfinished_updates.is_unfinished(tx, service, now)
     current = service_history.read(tx, service)[-1]
-    if not records.can_have(tx, service) or records.is_proved(tx, current):
+    if records.is_proved(tx, current):
         return False
     if not any(map(tasks.has_outcome, tx.tasks.find(by.service(service.id)))):
         return False
@@ -82,7 +82,7 @@ def _has_failed_trial(
     tx: ReadTx, service: api.Service, revision: Revision, new: Sequence[api.Task], now: float
 ) -> bool:
     """Return whether a task or the revision's deployment has failed, and no task has lasted."""
-    if dependencies.is_restored(service) or not records.can_have(tx, service):
+    if dependencies.is_restored(service):
         return False
     since = now - defaults.monitor(service.spec.update)
     has_lasted = any(tasks.is_running(task) and tasks.since(task) <= since for task in new)

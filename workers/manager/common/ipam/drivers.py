@@ -3,10 +3,6 @@
 The driver is chosen when the network gets its subnet and changes only with `swarmctl network move`.
 If both are available, Docker's is the default, for backward compatibility.
 
-Native networks are not allocated until every manager supports them, because an older manager would
-mistake them for local networks. The same applies to encrypted networks, whose tasks an older
-manager could place on nodes that would send the traffic unencrypted.
-
 Published ports need an ingress network with the same driver as the tasks, so a mixed cluster has
 two ingress networks.
 """
@@ -19,25 +15,11 @@ from swarmd import api
 from swarmd.api import networks
 from swarmd.api.networking import listening
 from swarmd.api.runtime import images
-from swarmd.api.settings import kinds
 from swarmd.errors import InvalidArgumentError
-from swarmd.store import ReadTx, by
+from swarmd.store import ReadTx
 
 CHOICES: Final = {"nodes": networks.NODES, "engines": networks.OVERLAY}
 """The driver for each value of the `swarmd.carrier` option."""
-_NATIVE_OVERLAY: Final = "network.carrier"
-_ENCRYPTED_OVERLAY: Final = "network.encrypted"
-
-
-def unsupported_features(node: api.Node) -> frozenset[str]:
-    """Return the native overlay features that a manager node does not support."""
-    if node.role != api.NodeRole.MANAGER:
-        return frozenset()
-    return frozenset(
-        feature
-        for feature in (_NATIVE_OVERLAY, _ENCRYPTED_OVERLAY)
-        if not kinds.reads(node, feature)
-    )
 
 
 def available_drivers(tx: ReadTx) -> frozenset[str]:
@@ -49,8 +31,6 @@ def available_drivers(tx: ReadTx) -> frozenset[str]:
         available |= networks.overlay_drivers(node)
         if available == networks.OVERLAY_DRIVERS:
             break
-    if networks.NODES in available and kinds.unaware(_NATIVE_OVERLAY, _managers(tx)):
-        available.remove(networks.NODES)
     return frozenset(available)
 
 
@@ -69,31 +49,16 @@ def unavailable_reason(tx: ReadTx, spec: api.NetworkSpec) -> str:
     available = available_drivers(tx)
     try:
         driver = choose(spec, available)
-    except InvalidArgumentError as error:  # accepted by an older manager
+    except InvalidArgumentError as error:  # an early release has stored it
         return str(error)
     name = spec.annotations.name
     if driver in available:
-        if driver == networks.NODES and networks.is_encrypted(spec):
-            return _upgrade_message(
-                tx, _ENCRYPTED_OVERLAY, f"network {name}", "encrypted overlay networks"
-            )
         return ""
     if available:
         return f"network {name} requires {networks.PROVIDER_NAMES[driver]}, but none supports it"
-    if any(networks.NODES in networks.overlay_drivers(node) for node in tx.nodes.find()):
-        return _upgrade_message(tx, _NATIVE_OVERLAY, f"network {name}", "swarmd overlay networks")
     return (
         f"no node supports network {name}: run `swarmd status` on a node for details. Services can"
         " still use the host, bridge and none networks"
-    )
-
-
-def _upgrade_message(tx: ReadTx, feature: str, subject: str, description: str) -> str:
-    """Name the managers that must be upgraded for a feature, or return "" if there are none."""
-    old = kinds.unaware(feature, _managers(tx))
-    hosts = ", ".join(sorted(node.description.hostname or node.id for node in old))
-    return (
-        f"{subject} requires all managers to support {description}: upgrade {hosts}" if old else ""
     )
 
 
@@ -152,7 +117,3 @@ def _required_drivers(tx: ReadTx, spec: api.ServiceSpec) -> set[str]:
         for network in requested
         if network is not None and networks.spans_nodes(network)
     }
-
-
-def _managers(tx: ReadTx) -> list[api.Node]:
-    return list(tx.nodes.find(by.role(api.NodeRole.MANAGER)))

@@ -10,7 +10,7 @@ from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.data_pb2 import DataMove, ReplicaData
 from swarmd.api.runtime import data_stamps, replica_data
-from swarmd.api.settings import kinds, options
+from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.placement import data_records
@@ -69,11 +69,11 @@ def conflict(tx: ReadTx, record: ReplicaData, node_id: str) -> str:
 
 
 def _lacks_data(tx: ReadTx, record: ReplicaData, node_id: str) -> bool:
-    """Judge by the reports, if the node cannot compare stamps."""
+    """Judge by the reports, if there is no stamp for the node to compare."""
     node = tx.nodes.get(node_id)
-    if node is None or not kinds.reads(node, replica_data.KIND) or node.unreported_since:
+    if node is None or nodes.is_foreign(node) or node.unreported_since:
         return False
-    if record.home.stamp.id and kinds.reads(node, replica_data.FEATURE):
+    if record.home.stamp.id:
         return False
     return all(copy.node_id != node_id for copy in data_records.candidates(record))
 
@@ -181,7 +181,7 @@ def assign(tx: WriteTx, task: api.Task) -> None:
         set_home(tx, record, task.node_id)
     if not record.home.tentative:
         TaskLabel.DATA_STAMP.write(task, data_stamps.encode(record.home.stamp))
-    _save_if_readable(tx, record)
+    data_records.save(tx, record)
 
 
 def is_directory(tx: ReadTx, replica: str) -> bool:
@@ -198,15 +198,10 @@ def set_home(tx: ReadTx, record: ReplicaData, node_id: str) -> None:
 
 
 def claim(tx: WriteTx, task: api.Task, *, is_live: bool) -> None:
-    """Confirm the home of a started task, which an older manager may have placed."""
+    """Confirm the home of a started task."""
     record = data_records.edit(tx, replica_data.used_by(task))
     if record.home.node_id != task.node_id and (is_live or not record.home.node_id):
         set_home(tx, record, task.node_id)
     if is_live and tasks.is_running(task):
         record.home.tentative = False
-    _save_if_readable(tx, record)
-
-
-def _save_if_readable(tx: WriteTx, record: ReplicaData) -> None:
-    if not kinds.unaware(replica_data.KIND, tx.nodes.find(by.role(api.NodeRole.MANAGER))):
-        data_records.save(tx, record)
+    data_records.save(tx, record)

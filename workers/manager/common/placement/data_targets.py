@@ -7,7 +7,6 @@ from swarmd import api
 from swarmd.api import nodes, tasks
 from swarmd.api.protos.data_pb2 import ReplicaData
 from swarmd.api.runtime import replica_data
-from swarmd.api.settings import kinds, options
 from swarmd.store import ReadTx, by
 from workers.manager.common.placement import affinity, data_records, fit
 
@@ -23,17 +22,15 @@ def why_unfit(owners: Sequence[api.Service], node: api.Node) -> str:
                 f"{name} does not meet the constraints or platform of {spec.annotations.name}:"
                 " label the node, or remove the constraint first; the replica stays with its data"
             )
-        if options.of_service(spec).data_name and not kinds.reads(node, replica_data.FEATURE):
-            return why_unsupported(node, replica_data.FEATURE)
     return why_unsupported(node) if all(map(data_records.has_directories, owners)) else ""
 
 
-def why_unsupported(node: api.Node, feature: str = replica_data.KIND) -> str:
-    """Return an error message if the node's version lacks the feature, or ""."""
-    if kinds.reads(node, feature):
+def why_unsupported(node: api.Node) -> str:
+    """Return an error message if the node has no data directories, or ""."""
+    if not nodes.is_foreign(node):
         return ""
     name = node.description.hostname or node.id
-    return f"{name} cannot move data: upgrade it to swarmd {kinds.SINCE[feature]}"
+    return f"{name} has no data directories, because it does not run swarmd: choose another node"
 
 
 def find_obstacle(tx: ReadTx, record: ReplicaData, node: api.Node) -> str:

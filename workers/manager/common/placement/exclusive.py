@@ -12,7 +12,7 @@ from swarmd.api import defaults, labels, nodes, services, tasks
 from swarmd.api.jobs import runs
 from swarmd.api.lifecycle import dependencies, node_loss
 from swarmd.api.runtime import replica_data
-from swarmd.api.settings import kinds, options
+from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.store import ReadTx, by
 from workers.manager.common.placement import fit
@@ -62,8 +62,6 @@ def mark(tx: ReadTx, task: api.Task) -> None:
 def _gets_lease(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
     node, managers = tx.nodes.get(task.node_id), tx.nodes.find(by.role(api.NodeRole.MANAGER))
     if node is None or not node_loss.can_guard_jobs(node):
-        return False
-    if kinds.unaware(node_loss.JOB_FEATURE, managers):
         return False
     if tx.leases.get(node_loss.lease_id(service, task)) is not None:
         return True  # the holder's node may have been removed

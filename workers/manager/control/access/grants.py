@@ -6,7 +6,7 @@ from typing import Final
 
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from swarmd.api.grants import LIMITS_FORMAT, WILDCARD, format_limits, role_of, set_limits
+from swarmd.api.grants import LIMITS_FORMAT, format_limits, role_of, set_limits
 from swarmd.api.networking import domain_names
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.errors import InvalidArgumentError
@@ -53,10 +53,6 @@ def normalize(grant: Grant) -> None:
     else:
         grant.role = role_of(grant)
         grant.ClearField("limits")
-
-
-def needs_new_managers(grant: Grant) -> bool:
-    return grant.HasField("limits") or grant.stack.endswith(WILDCARD)
 
 
 def validate_subject(grant: Grant) -> None:

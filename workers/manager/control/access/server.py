@@ -6,17 +6,14 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from swarmd import api
-from swarmd.api.grants import LIMITS_FEATURE, outdated_error
 from swarmd.api.protos import access_pb2 as pb
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.access_pb2_grpc import AccessServicer
 from swarmd.api.protos.exec_pb2 import LastCommand
-from swarmd.api.settings import kinds
 from swarmd.common import ids
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc.authorize import get_caller
-from swarmd.store import ReadTx, Store, WriteTx, by
+from swarmd.store import Store, WriteTx
 from workers.manager.control.access import audit, grant_warnings, grants
 from workers.manager.control.access.permissions import Permissions
 from workers.manager.control.access.supplies import Supplies
@@ -44,9 +41,6 @@ class AccessApi(AccessServicer):
         warnings = await asyncio.to_thread(lambda: sorted(set(found)))
 
         def create(tx: WriteTx, grant: Grant) -> Grant:
-            tx.check_readable("grant")
-            if grants.needs_new_managers(grant):
-                _check_managers(tx)
             for old in tx.grants.find():
                 if grants.key(old) == grants.key(grant):
                     if grants.describe(old) == grants.describe(grant):
@@ -117,8 +111,3 @@ class AccessApi(AccessServicer):
 def _record(tx: WriteTx, context: Any, action: str) -> None:
     why = f"by {get_origin(tx, context).author}: {action}"
     audit.write(tx, LastCommand(what=audit.REQUESTED, why=why, node_id=context.caller.node_id))
-
-
-def _check_managers(tx: ReadTx) -> None:
-    if outdated := kinds.unaware(LIMITS_FEATURE, tx.nodes.find(by.role(api.NodeRole.MANAGER))):
-        raise outdated_error(outdated)

@@ -7,7 +7,7 @@ The list is in memory: after a change of leader, the client supplies the artifac
 from collections import defaultdict
 from typing import Any, Final
 
-from grpc import StatusCode, aio
+from grpc import aio
 
 from swarmd import api
 from swarmd.api.protos.access_pb2 import Grant, RecordSupplyRequest
@@ -73,5 +73,4 @@ class Supplies:
             request = RecordSupplyRequest(user=user, digest=digest)
             await stub.RecordSupply(request, timeout=_TIMEOUT_SECONDS)
         except aio.AioRpcError as error:
-            if error.code() is not StatusCode.UNIMPLEMENTED:  # 0.4.0 keeps no list
-                raise from_rpc_error(error) from error
+            raise from_rpc_error(error) from error

@@ -5,7 +5,6 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from typing import Any, Final
 
-import grpc
 from grpc import aio
 
 from swarmd import api
@@ -22,7 +21,6 @@ from swarmd.store import Store, by
 
 _CALL_SECONDS: Final = 5.0
 _COMMIT_SECONDS: Final = 120.0
-_OUTDATED: Final = "this manager must be upgraded to send its uploads to others"
 Chunks = AsyncGenerator[pb.DownloadResponse, None]
 
 
@@ -44,19 +42,14 @@ class Peers:
     async def list_copies(self, address: str, digests: Sequence[str]) -> Sequence[pb.UploadCopy]:
         """Return the state of each upload on a manager, in the same order."""
         async with self._connect(address) as stub:
-            try:
-                request = pb.ListCopiesRequest(digests=digests)
-                response = await stub.ListCopies(
-                    request, timeout=_CALL_SECONDS, metadata=(NO_RECEIVE_LIMIT,)
-                )
-            except aio.AioRpcError as error:
-                if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
-                    raise
-                return [await _find_on_older_manager(stub, digest) for digest in digests]
+            request = pb.ListCopiesRequest(digests=digests)
+            response = await stub.ListCopies(
+                request, timeout=_CALL_SECONDS, metadata=(NO_RECEIVE_LIMIT,)
+            )
             return list(response.copies)
 
     async def send(self, address: str, digest: str, chunks: Chunks) -> None:
-        """Store a copy on a manager. Release 0.3.0 accepts it like any other upload."""
+        """Store a copy on a manager."""
         async with self._connect(address) as stub, aclosing(chunks):
             call = stub.Upload()
             with suppress(asyncio.InvalidStateError):  # the call has failed, and has the reason
@@ -93,10 +86,3 @@ class Peers:
             raise from_rpc_error(error) from error
         except TimeoutError as error:
             raise UnavailableError(f"the transfer with {address} stalled") from error
-
-
-async def _find_on_older_manager(stub: Any, digest: str) -> pb.UploadCopy:
-    response = await stub.FindUpload(pb.FindUploadRequest(digest=digest), timeout=_CALL_SECONDS)
-    if response.exists:
-        return pb.UploadCopy(state=pb.UploadCopy.STORED, problem=_OUTDATED)
-    return pb.UploadCopy(state=pb.UploadCopy.MISSING)

@@ -17,7 +17,7 @@ from swarmd.api.releases import artifacts
 from swarmd.api.runtime import images
 from swarmd.common.concurrency import iter_cooperatively
 from swarmd.errors import NotLeaderError
-from swarmd.store import ReadTx, Store, WriteTx, by
+from swarmd.store import ReadTx, Store, WriteTx
 from workers.manager.common import cluster_settings
 from workers.manager.common.history import deleted_uploads, retained_specs
 from workers.manager.common.history.essential import essential_specs
@@ -42,9 +42,6 @@ class RetentionApi(ArtifactRetentionServicer):
             unused_builds=unused,
             removed_service_ids=[key for key in request.service_ids if not tx.services.get(key)],
             names=[name for name in request.names if name in retained],
-            obsolete_links=[  # Only agents up to 0.6.0 ask for these.
-                name for name, to in request.links.items() if _is_obsolete(tx, name, to)
-            ],
             unused_images=await _unused_images(tx, request.images),
             spare=await _spare(tx, {*request.names, *request.images}) if request.list_spare else (),
         )
@@ -123,21 +120,6 @@ async def _sort_builds(tx: ReadTx, image_ids: Sequence[str]) -> tuple[list[str],
     others = {images.identifier(key): key for key in image_ids if key not in known}
     unused = [others[name] for name in await _unused_images(tx, list(others))]
     return [key for key in image_ids if key in known], unused
-
-
-def _is_obsolete(tx: ReadTx, service_name: str, release_name: str) -> bool:
-    """Return whether the service was removed, or a task has run its new release."""
-    service = next(iter(tx.services.find(by.name(service_name))), None)
-    if service is None or service.spec.annotations.name != service_name:
-        return True
-    release = artifacts.of_service(service.spec)
-    if release is not None and release.name == release_name:
-        return False
-    return any(
-        (tasks.has_completed(task) if tasks.belongs_to_job(task) else tasks.is_running(task))
-        and artifacts.of_task(task) == release
-        for task in tx.tasks.find(by.service(service.id))
-    )
 
 
 async def retained_names(tx: ReadTx) -> set[str]:

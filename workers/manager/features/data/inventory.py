@@ -29,9 +29,6 @@ def apply_report(
         details = report.copies[replica]
         copy.MergeFrom(DataCopy(stale=details.stale, stamp=details.stamp, missing=details.missing))
         _add(tx, record, copy, clock, rng, is_first=report.is_first)
-    elif replica in report.directories:  # The node is older than 0.6.0.
-        copy.stale, copy.stamp.filled = report.directories[replica], True
-        _add(tx, record, copy, clock, rng, is_first=report.is_first)
     else:
         _drop(record, {node_id})
     data_records.save(tx, record)

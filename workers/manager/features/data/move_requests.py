@@ -16,7 +16,6 @@ from workers.manager.features.data import replicas
 
 def begin(tx: WriteTx, request: MoveDataRequest, clock: Clock, rng: Random) -> DataMove:
     """Store a new move, or return or cancel the active one."""
-    tx.check_readable(replica_data.KIND)
     record = data_records.edit(tx, request.replica)
     if request.mode == DataMove.RENAME:
         return _begin_rename(tx, record, request.new_name, rng)
@@ -64,7 +63,6 @@ def _refuse_stale(record: ReplicaData, node_id: str) -> None:
 
 
 def _begin_rename(tx: WriteTx, record: ReplicaData, new_name: str, rng: Random) -> DataMove:
-    tx.check_readable(replica_data.FEATURE)
     if tx.data.get(record.id) is None:
         raise NotFoundError("data directory", record.id)
     if record.move.state in replica_data.ACTIVE:
@@ -81,7 +79,6 @@ def _begin_rename(tx: WriteTx, record: ReplicaData, new_name: str, rng: Random) 
                 f" `swarmctl data rm {new_name} {copy.hostname}`"
             )
     source = data_records.copy_on(tx, _require_source(tx, record))
-    _refuse(data_targets.why_unsupported(tx.nodes.copy(source.node_id), replica_data.FEATURE))
     if not record.home.node_id:
         data_homes.set_home(tx, record, source.node_id)
     move = DataMove(

@@ -88,9 +88,7 @@ def _hand_over(tx: WriteTx, record: ReplicaData, node_id: str, clock: Clock, rng
     if record.move.mode != DataMove.COPY:
         stamp.filled = record.move.mode == DataMove.NO_COPY
     replicas.switch(tx, record, node_id, clock, rng)
-    record.ClearField("activation")
-    if replicas.has_stamps(tx, node_id):
-        record.activation.CopyFrom(stamp)
+    record.activation.CopyFrom(stamp)
 
 
 def start_error(tx: ReadTx, record: ReplicaData) -> str | None:

@@ -12,17 +12,16 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes
-from swarmd.api.protos.data_pb2 import DataCall, DataMove, DataStamp, ReplicaData
+from swarmd.api.protos.data_pb2 import DataCall, DataMove, ReplicaData
 from swarmd.api.runtime import replica_data
-from swarmd.api.settings import kinds
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import background, first_of
 from swarmd.common.logs import fields, get_logger
-from swarmd.errors import FailedPreconditionError, SwarmError, UnimplementedError
+from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.store import ReadTx, Select, Store, WriteTx, by
 from swarmd.store.watch import WatchOverflowError
 from workers.manager.common.placement import data_records
-from workers.manager.features.data import move_steps, replicas
+from workers.manager.features.data import move_steps
 from workers.manager.features.data.node_client import NodeClient
 
 log = get_logger(__name__)
@@ -134,12 +133,11 @@ class DataMover:
             await self._client.copy(move, send, lambda size: self.copied.update({move.id: size}))
         finally:
             del self.copied[move.id]
-        if replicas.can_fence(self._store.view(), source_id):
-            await self._step(record, move_steps.fence)
-            if _continues(self._get(record.id), record):
-                mark = _request(record, DataCall.MARK_STALE, successor=move.target.hostname)
-                with contextlib.suppress(FailedPreconditionError):  # Its disk may be read-only.
-                    await self._client.call(source_id, mark)
+        await self._step(record, move_steps.fence)
+        if _continues(self._get(record.id), record):
+            mark = _request(record, DataCall.MARK_STALE, successor=move.target.hostname)
+            with contextlib.suppress(FailedPreconditionError):  # Its disk may be read-only.
+                await self._client.call(source_id, mark)
 
     async def _keep_activating(self, replica: str) -> None:
         while self._get(replica).activation.id:
@@ -150,9 +148,8 @@ class DataMover:
                 await self._clock.sleep(_RETRY_SECONDS)
 
     async def _activate(self, record: ReplicaData) -> None:
-        node_id, stamp = record.home.node_id, DataStamp()
-        with contextlib.suppress(UnimplementedError):  # The node has been downgraded.
-            stamp = (await self._client.call(node_id, _request(record, DataCall.ACTIVATE))).stamp
+        node_id = record.home.node_id
+        stamp = (await self._client.call(node_id, _request(record, DataCall.ACTIVATE))).stamp
 
         def change(tx: WriteTx) -> None:
             current = data_records.edit(tx, record.id)
@@ -239,4 +236,4 @@ def _request(record: ReplicaData, action: DataCall.Action.ValueType, **details: 
 
 def _nodes_to_mark(tx: ReadTx, record: ReplicaData) -> list[str]:
     holders = filter(None, map(tx.nodes.get, record.superseded))
-    return [n.id for n in holders if nodes.is_ready(n) and kinds.reads(n, replica_data.KIND)]
+    return [n.id for n in holders if nodes.is_ready(n) and not nodes.is_foreign(n)]

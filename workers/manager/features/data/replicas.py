@@ -8,10 +8,10 @@ from swarmd.api import services, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.data_pb2 import DataStamp, ReplicaData
 from swarmd.api.runtime import replica_data
-from swarmd.api.settings import kinds, options
+from swarmd.api.settings import options
 from swarmd.common import ids
 from swarmd.common.clock import Clock
-from swarmd.store import ReadTx, WriteTx, by
+from swarmd.store import ReadTx, WriteTx
 from workers.manager.common import slots
 from workers.manager.common.placement import affinity, data_records
 from workers.manager.orchestrators import moves
@@ -76,16 +76,6 @@ def switch(tx: WriteTx, record: ReplicaData, node_id: str, clock: Clock, rng: Ra
     owners = data_records.services_of(tx, record.id)
     if not all(options.of_service(service.spec).data_name for service in owners):
         repin(tx, record.id, node_id, clock, rng)
-
-
-def has_stamps(tx: ReadTx, node_id: str) -> bool:
-    return kinds.reads(tx.nodes.get(node_id) or api.Node(), replica_data.FEATURE)
-
-
-def can_fence(tx: ReadTx, node_id: str) -> bool:
-    """Return whether any leader could activate the node's copy again."""
-    managers = tx.nodes.find(by.role(api.NodeRole.MANAGER))
-    return has_stamps(tx, node_id) and not kinds.unaware(replica_data.FEATURE, managers)
 
 
 def next_stamp(tx: ReadTx, record: ReplicaData, clock: Clock, rng: Random) -> DataStamp:

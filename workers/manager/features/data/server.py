@@ -25,7 +25,6 @@ from swarmd.api.protos.data_pb2 import (
 )
 from swarmd.api.protos.data_pb2_grpc import DataServicer
 from swarmd.api.runtime import replica_data
-from swarmd.api.settings import kinds
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import time_limit
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError, SwarmError
@@ -51,14 +50,13 @@ class DataApi(DataServicer):
 
     async def ReportData(self, request: ReportDataRequest, context: Any) -> ReportDataResponse:
         node_id, tx = get_caller(context).node_id, self._store.view()
-        reported = {*request.directories, *request.copies}
-        if len(reported) > replica_data.MAX_PER_NODE:
+        if len(request.copies) > replica_data.MAX_PER_NODE:
             limit = f"{replica_data.MAX_PER_NODE:,}"
             raise InvalidArgumentError(f"a node can report at most {limit} data directories")
         if (node := tx.nodes.get(node_id)) is None:
             raise NotFoundError("node", node_id)
         names = {record.id for record in tx.data.find(by.node(node_id))}
-        names.update(filter(replica_data.is_name, reported))
+        names.update(filter(replica_data.is_name, request.copies))
         apply = partial(
             inventory.apply_report,
             node_id=node_id,
@@ -75,7 +73,6 @@ class DataApi(DataServicer):
         return ReportDataResponse()
 
     async def ListData(self, request: ListDataRequest, context: Any) -> ListDataResponse:
-        await self._store.update(lambda tx: tx.check_readable(replica_data.KIND))
         tx = self._store.view()
         directories = [
             inventory.describe(tx, record, copy)
@@ -98,7 +95,7 @@ class DataApi(DataServicer):
             return "node removed"
         if not nodes.is_ready(node):
             return "node down"
-        return "" if kinds.reads(node, replica_data.KIND) else "node needs an upgrade"
+        return "node does not run swarmd" if nodes.is_foreign(node) else ""
 
     async def _measure(self, directories: Sequence[DataDirectory]) -> None:
         for directory in directories:

@@ -11,7 +11,6 @@ from swarmd.api import networks, nodes, times
 from swarmd.api.lifecycle import one_off
 from swarmd.api.protos.exec_pb2 import RunOneOffRequest, RunOneOffResponse
 from swarmd.api.protos.exec_pb2_grpc import OneOffTasksServicer
-from swarmd.api.settings import kinds
 from swarmd.common import ids
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import iter_cooperatively
@@ -75,7 +74,6 @@ class OneOffTasks(OneOffTasksServicer):
 
     def _create(self, request: RunOneOffRequest, task_id: str, tx: WriteTx) -> None:
         access.check_enabled(tx)
-        tx.check_readable("command")
         service = tx.services.get(request.service_id)
         if service is None:
             raise NotFoundError("service", request.service_id)
@@ -96,9 +94,7 @@ def _exclude_unsupported_nodes(tx: WriteTx, task: api.Task) -> None:
     """Keep the task off nodes that cannot run commands. Raise if it could run only on those."""
     members = tx.nodes.find()
     unsupported = {
-        node.id
-        for node in members
-        if node.HasField("description") and not kinds.reads(node, "node.call")
+        node.id for node in members if node.HasField("description") and nodes.is_foreign(node)
     }
     attached = (tx.networks.get(attachment.target) for attachment in task.spec.networks)
     overlays = [network for network in attached if network and networks.spans_nodes(network)]
@@ -110,14 +106,10 @@ def _exclude_unsupported_nodes(tx: WriteTx, task: api.Task) -> None:
     ]
     if eligible and unsupported.issuperset(node.id for node in eligible):
         node = eligible[0]
-        reason = (
-            "Docker Engine: use `docker run` on that node"
-            if nodes.is_foreign(node)
-            else "an older release of swarmd: upgrade it"
-        )
         raise FailedPreconditionError(
             "none of the service's nodes supports one-off tasks;"
-            f" node {node.description.hostname or node.id} runs {reason}"
+            f" node {node.description.hostname or node.id} runs Docker Engine:"
+            " use `docker run` on that node"
         )
     task.spec.placement.constraints.extend(f"node.id!={node_id}" for node_id in sorted(unsupported))
 

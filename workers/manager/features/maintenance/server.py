@@ -23,18 +23,15 @@ from swarmd.api.protos.maintenance_pb2 import (
     TransferResponse,
 )
 from swarmd.api.protos.maintenance_pb2_grpc import MaintenanceServicer
-from swarmd.api.scheduling import pairs
-from swarmd.api.settings import kinds
 from swarmd.common.clock import Clock
 from swarmd.errors import (
-    FailedPreconditionError,
     InvalidArgumentError,
     NotFoundError,
     PermissionDeniedError,
 )
 from swarmd.rpc.authorize import get_caller
 from swarmd.security.identity import MANAGER
-from swarmd.store import Store, WriteTx, by
+from swarmd.store import Store, WriteTx
 from workers.manager.features.maintenance import (
     forecast,
     holdings,
@@ -96,12 +93,10 @@ class MaintenanceApi(MaintenanceServicer):
         return ListHoldingsResponse(holdings=holdings.find(tx, node))
 
     async def PairNodes(self, request: PairNodesRequest, context: Any) -> PairNodesResponse:
-        self._check_managers()
         await self._store.update(lambda tx: pairing.pair(tx, request.first_id, request.second_id))
         return PairNodesResponse()
 
     async def Transfer(self, request: TransferRequest, context: Any) -> TransferResponse:
-        self._check_managers()
         edit: transfer_forecast.Edit
         if request.vacated_node_id:
             edit = partial(pairing.vacate, node_id=request.vacated_node_id)
@@ -115,14 +110,6 @@ class MaintenanceApi(MaintenanceServicer):
             if not request.dry_run and (request.force or not response.risks):
                 await self._store.update(edit)
             return response
-
-    def _check_managers(self) -> None:
-        managers = self._store.view().nodes.find(by.role(api.NodeRole.MANAGER))
-        if old := kinds.unaware(pairs.FEATURE, managers):
-            hosts = ", ".join(sorted(node.description.hostname or node.id for node in old))
-            raise FailedPreconditionError(
-                f"all managers must run {kinds.SINCE[pairs.FEATURE]} or later: upgrade {hosts}"
-            )
 
     def _get_service(self, service_id: str) -> api.Service:
         service = self._store.view().services.get(service_id)

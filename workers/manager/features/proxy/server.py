@@ -25,7 +25,7 @@ from swarmd.api.protos.proxy_pb2 import (
     SiteTable,
 )
 from swarmd.api.protos.proxy_pb2_grpc import ProxyServicer
-from swarmd.api.settings import kinds, options
+from swarmd.api.settings import options
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import Changes, Watched, background
 from swarmd.errors import FailedPreconditionError, OutOfSequenceError
@@ -65,7 +65,6 @@ class ProxyApi(ProxyServicer):
         proxy_settings.validate(request)
 
         def update(tx: WriteTx) -> ProxySettings:
-            tx.check_readable(proxy_settings.ID)
             old, settings = records.settings(tx), ProxySettings()
             if request.meta.version != old.meta.version:
                 raise OutOfSequenceError
@@ -172,7 +171,7 @@ class ProxyApi(ProxyServicer):
         reports = (
             self._reports.get(node.id, SiteReport())
             for node in selected
-            if not nodes.is_down(node) and kinds.reads(node, proxy_settings.ID)
+            if not (nodes.is_down(node) or nodes.is_foreign(node))
         )
         version = records.site_version(self._store.view(), name)
         return [

@@ -15,7 +15,6 @@ from swarmd.api.protos.proxy_pb2 import (
     ListDomainsResponse,
     SiteReport,
 )
-from swarmd.api.settings import kinds
 from swarmd.store import ReadTx
 from workers.manager.common.placement import constraints
 from workers.manager.features.proxy import records, schedule
@@ -37,15 +36,12 @@ def selected_nodes(tx: ReadTx) -> list[api.Node]:
 
 def of_nodes(tx: ReadTx, reports: Mapping[str, SiteReport]) -> list[GetProxyResponse.Node]:
     """Return the state of each selected swarmd node that is not down."""
-    found, version = [], records.settings(tx).meta.version.index
+    found = []
     for node in selected_nodes(tx):
         if nodes.is_down(node) or nodes.is_foreign(node):
             continue
         report = reports.get(node.id, SiteReport())
-        if not kinds.reads(node, proxy_settings.ID):
-            error = f"upgrade swarmd to {kinds.SINCE[proxy_settings.ID]}"
-            report = SiteReport(version=version, error=error)
-        elif networks.NODES not in networks.drivers(node) and not report.error:
+        if networks.NODES not in networks.drivers(node) and not report.error:
             error = "the proxy needs the routing mesh: `swarmd status` shows why it is missing"
             report = SiteReport(version=report.version, error=error)
         found.append(

@@ -179,7 +179,7 @@ class Membership:
                 return
 
     async def wait_for_handover(self, node_id: str) -> None:
-        """Wait until the node is not the Raft leader, or time out if it runs an older version."""
+        """Wait until the node is not the Raft leader."""
         member = (await self._list_members()).get(node_id)
         deadline = self._clock.monotonic() + _HANDOVER_SECONDS
         while member is not None and self._clock.monotonic() < deadline:

@@ -7,9 +7,7 @@ from typing import Final
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd import api
-from swarmd.api import tasks, times
-from swarmd.api.runtime import task_logs
-from swarmd.api.settings import kinds
+from swarmd.api import nodes, tasks, times
 from swarmd.errors import SwarmError
 from swarmd.store import ReadTx, by
 from workers.manager.relays.log_broker.outbox import Outbox
@@ -172,5 +170,4 @@ class Subscription:
 
 
 def _retains_logs(node: api.Node | None) -> bool:
-    is_up = node is not None and node.status.state != api.NodeStatus.State.DOWN
-    return node is not None and is_up and kinds.reads(node, task_logs.FEATURE)
+    return node is not None and not (nodes.is_down(node) or nodes.is_foreign(node))

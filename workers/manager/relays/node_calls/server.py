@@ -16,7 +16,6 @@ from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.protos.node_calls_pb2 import CallFrame, WatchCallsRequest, WatchCallsResponse
 from swarmd.api.protos.node_calls_pb2_grpc import NodeCallsServicer
-from swarmd.api.settings import kinds
 from swarmd.common import ids
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import OwnedTasks
@@ -299,13 +298,8 @@ def _check_node(node: api.Node, name: str, operation: str) -> None:
     """Raise if the node cannot answer a call. A node that has just joined has no description."""
     if nodes.is_down(node):
         raise UnavailableError(f"{name} is down")
-    if not nodes.is_described(node) or kinds.reads(node, "node.call"):
-        return
-    if nodes.is_foreign(node):
+    if nodes.is_described(node) and nodes.is_foreign(node):
         raise UnimplementedError(
             f"{name} runs Docker Engine, which does not support {operation}:"
             " use the docker command on that node"
         )
-    raise UnimplementedError(
-        f"{name} runs an older release of swarmd that does not support {operation}: upgrade it"
-    )

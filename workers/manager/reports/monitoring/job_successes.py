@@ -51,8 +51,7 @@ class JobSuccesses:
     async def _record(self, services: list[api.Service]) -> None:
         results = await self._store.batch([partial(_update, service) for service in services])
         if errors := [result for result in results if isinstance(result, SwarmError)]:
-            # This is expected while an older manager is in the cluster.
-            log.debug("failed to record a job's success", extra=fields(reason=errors[0]))
+            log.warning("failed to record a job's success", extra=fields(reason=errors[0]))
 
 
 def _has_succeeded(service: api.Service) -> bool:

@@ -45,7 +45,8 @@ def _owner(tx: ReadTx, service: api.Service) -> str:
         return ""
     if owner := service.spec.annotations.labels.get(labels.STARTED_BY):
         return owner
-    # 0.6.0 set no label. Only its `start` created a service without a stack in an operation.
+    # 0.6.0 stored no label, and adding one would change the spec. Only its `start` created a
+    # service without a stack in an operation.
     first = service_history.read(tx, service)[0]
     if first.note.cause != RevisionNote.CREATE or not first.note.origin.deploys_stack:
         return ""

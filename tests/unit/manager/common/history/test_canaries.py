@@ -68,14 +68,6 @@ async def test_manager_that_ignores_the_canary_field_updates_nothing(plane):
     assert [1, 1, 1] == plane.versions()
 
 
-async def test_canary_needs_every_manager_to_support_it(plane):
-    await plane.apply(spec(replicas=3))
-    await plane.create(builders.node("old", role=api.NodeRole.MANAGER))
-    await plane.change(plane.node("a"), lambda node: setattr(node, "role", api.NodeRole.MANAGER))
-    with pytest.raises(FailedPreconditionError, match=r"canary needs swarmd .*: upgrade old"):
-        await plane.canary(spec(version=2, replicas=3))
-
-
 async def test_new_replicas_get_the_previous_spec(plane):
     await start(plane, replicas=2)
     await plane.apply(spec(version=2, replicas=4))

@@ -180,23 +180,6 @@ async def test_rollback_to_a_spec_with_a_removed_secret_changes_nothing(plane):
     assert [service] == plane.store.view().services.find()
 
 
-async def test_nothing_is_stored_while_a_manager_is_too_old(plane):
-    old = builders.node("old", role=api.NodeRole.MANAGER)
-    await plane.create(old)
-    await plane.change(plane.node("a"), lambda node: setattr(node, "role", api.NodeRole.MANAGER))
-    await plane.apply(spec(stack="shop"))
-    await plane.apply(spec(version=2, stack="shop"))
-    tx = plane.store.view()
-    assert (0, 0) == (len(tx.revisions), len(tx.stack_histories))
-    assert (await plane.history()).warning.endswith("upgrade old")
-    await plane.delete(old)
-    await plane.apply(spec(version=3, stack="shop"))
-    history = (await plane.history()).revisions
-    assert [(RevisionNote.UNKNOWN, 2), (RevisionNote.UPDATE, 3)] == [
-        (revision.note.cause, version_of(revision.spec.task)) for revision in history
-    ]
-
-
 async def test_update_of_a_very_large_service_succeeds(plane):
     for version in (1, 2, 3):
         large = spec(version=version, replicas=0, image="app")

@@ -2,11 +2,9 @@
 
 import pytest
 
-from swarmd import api
 from swarmd.api.protos.artifacts_pb2 import DiscardUploadRequest, ListRetainedRequest
 from swarmd.api.releases import artifacts
 from swarmd.errors import FailedPreconditionError
-from tests.support.objects import builders, store_helpers
 from tests.unit.manager.common.history.releases import spec
 from workers.manager.features.artifacts.retention import RetentionApi, find_uploads
 
@@ -63,11 +61,3 @@ async def test_deleted_upload_is_refused_until_it_is_deployed_again(plane):
             await restore(1)
     await deploy(plane, uploaded(1))
     assert not (await plane.history()).problems
-
-
-async def test_uploads_stay_while_a_manager_would_ignore_the_mark(plane):
-    await deploy(plane, *map(uploaded, (1, 2, 3)))
-    managers = [builders.node(role=api.NodeRole.MANAGER) for _ in range(2)]
-    await store_helpers.add(plane.store, *managers)
-    with pytest.raises(FailedPreconditionError, match="on every manager"):
-        await discard(plane, 1)

@@ -1,18 +1,16 @@
 """What a grant can require and allow: private networks, paths, shared objects, prefixes, caps."""
 
 import itertools
-from random import Random
 
 import pytest
 
 from swarmd import api
 from swarmd.api import labels
 from swarmd.api.lifecycle import stopping
-from swarmd.api.protos.access_pb2 import CreateGrantsRequest, Grant
+from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.protos.exec_pb2 import ExecRequest, RunOneOffRequest
-from swarmd.api.settings import kinds
-from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.errors import InvalidArgumentError
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.objects import builders
@@ -22,8 +20,6 @@ from workers.manager.control.access import grant_warnings, restores, specs
 from workers.manager.control.access.grants import validate
 from workers.manager.control.access.permissions import RefusedError
 from workers.manager.control.access.responses import Filter
-from workers.manager.control.access.server import AccessApi
-from workers.manager.control.access.supplies import Supplies
 
 CONTAINER = {"image": "nginx", "user": "1000"}
 MIB = 1 << 20
@@ -356,17 +352,6 @@ def test_invalid_grant_is_rejected(invalid):
 async def test_grant_warnings(store, new, message):
     await add(store, grant("blog", "games", run_as=["news"]))
     expect(message, "".join(grant_warnings.find(store.view(), [new])))
-
-
-@pytest.mark.parametrize("new", [grant(max_replicas=1), grant("pr-*")], ids=["limits", "prefix"])
-async def test_new_kind_of_grant_waits_for_every_manager(store, new):
-    managers = [builders.node(role=api.NodeRole.MANAGER) for _ in range(2)]
-    for node in managers:
-        node.description.engine.plugins.add(type=kinds.PLUGIN, name="grant")
-    await add(store, *managers)
-    access = AccessApi(store, Random(0), Supplies(store, None))
-    with pytest.raises(FailedPreconditionError, match=r"needs swarmd 0\.5\.0 on every manager"):
-        await access.CreateGrants(CreateGrantsRequest(grants=[new]), None)
 
 
 async def test_new_secret_cannot_reach_tasks_on_the_nodes_network(store):

@@ -53,19 +53,6 @@ async def test_response_lists_only_the_requested_names(store):
     assert names_of("b") == await retained(store, names_of("b"))
 
 
-async def test_link_is_obsolete_once_its_service_is_removed_or_runs_another_release(store):
-    async def obsolete(service, letter):
-        request = ListRetainedRequest(links={service: names_of(letter)[1]})
-        return (await RetentionApi(store).ListRetained(request, None)).obsolete_links
-
-    web = service_with("b")
-    name = web.spec.annotations.name
-    await store_helpers.add(store, web, builders.task(web, state=api.TaskState.FAILED))
-    assert ([], ["removed"]) == (await obsolete(name, "a"), await obsolete("removed", "b"))
-    await store_helpers.add(store, builders.task(web, state=api.TaskState.RUNNING))
-    assert ([name], []) == (await obsolete(name, "a"), await obsolete(name, "b"))
-
-
 async def test_manager_without_the_lease_does_not_respond_from_a_stale_store(store, monkeypatch):
     monkeypatch.setattr(AlwaysHeld, "held", False)
     with pytest.raises(NotLeaderError):

@@ -25,6 +25,8 @@ async def report(cluster, node_id, *, stale=False, first=True, present=True, **s
     if stamp:
         details = {"id": "db", "generation": 1, "used_at": 100, "filled": True} | stamp
         request.copies["db.1"].CopyFrom(DataCopy(stale=stale, stamp=details))
+    elif present:  # a directory that has no stamp yet
+        request.copies["db.1"].CopyFrom(DataCopy(stale=stale, stamp={"filled": True}))
     await write(cluster, inventory.apply_report, "db.1", node_id=node_id, report=request)
 
 

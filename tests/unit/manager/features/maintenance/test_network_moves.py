@@ -195,16 +195,6 @@ async def test_move_does_not_spread_a_paused_update(swarm):
     assert (2, on_swarmd(before)) == (len(before), swarm.serving(web))
 
 
-async def test_older_manager_blocks_the_move(swarm):
-    await swarm.pair("a", "b", role=api.NodeRole.MANAGER)
-    feature = api.PluginDescription(type="Store", name="node.pair")
-    await swarm.change(
-        swarm.node("b-swarmd"), lambda node: node.description.engine.plugins.remove(feature)
-    )
-    with pytest.raises(FailedPreconditionError, match=r"0\.4\.0 or later: upgrade b"):
-        await swarm.transfer("front")
-
-
 @pytest.mark.parametrize("seed", range(8))
 async def test_random_moves_run_each_replica_once_on_current_networks(swarm, seed):
     rng = Random(seed)

@@ -10,7 +10,6 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import nodes
 from swarmd.api.protos.proxy_pb2 import Domain, ProxySettings, RenewDomainRequest, Site, SiteTable
 from swarmd.common.concurrency import time_limit
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, OutOfSequenceError
@@ -163,12 +162,6 @@ async def test_proxy_takes_no_port_from_the_mesh(leader: Leader):
     service.spec.endpoint.ports.add(published_port=443, target_port=443)
     await add(leader.store, service)
     with pytest.raises(FailedPreconditionError, match="service traefik publishes port 443"):
-        await leader.enable()
-
-
-async def test_proxy_needs_upgraded_managers(leader: Leader):
-    await add(leader.store, nodes.manager_node("old1"), nodes.manager_node("old2"))
-    with pytest.raises(FailedPreconditionError, match=r"0\.5\.0"):
         await leader.enable()
 
 

@@ -17,6 +17,7 @@ from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.api.releases import canaries
 from swarmd.api.scheduling import node_problems
 from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.api.task_labels import TaskLabel
 from tests.support.objects import builders
 from tests.support.objects.store_helpers import add, edit
 from tests.unit.manager.reports.alerts.cluster import Cluster, new_node, new_service
@@ -47,7 +48,7 @@ async def test_crash_loop_is_reported_once_and_recovers_after_a_stable_minute(cl
 
 async def test_crash_loop_is_detected_without_task_history(cluster):
     task = builders.task(await new_service(cluster))
-    task.annotations.labels[labels.RESTART_FAILURES] = "3"
+    task.annotations.labels[TaskLabel.RESTART_FAILURES.key] = "3"
     await add(cluster.store, task)
     await cluster.elect()
     assert cluster.events == ["service.crash-loop"]

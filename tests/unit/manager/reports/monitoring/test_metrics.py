@@ -8,8 +8,8 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from swarmd import api
-from swarmd.api import labels
 from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.objects import builders, store_helpers
@@ -81,7 +81,7 @@ async def test_counters_survive_task_deletion(store: Store, app: Any) -> None:
 
     web = builders.service('we"b\n')
     failing, missing = (builders.task(web, state=State.RUNNING) for _ in range(2))
-    restarted = builders.task(web, annotations={"labels": {labels.RESTART_ATTEMPT: "1"}})
+    restarted = builders.task(web, annotations={"labels": {TaskLabel.RESTART_ATTEMPT.key: "1"}})
     await store_helpers.add(store, web, failing, missing, restarted)
     await store_helpers.edit(store, failing, fail)
     await store_helpers.edit(store, missing, reject)
