@@ -1,7 +1,7 @@
 """The leadership loop, which runs the leader's components while the lease is held."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol
 
 from swarmd.common.concurrency import run_in_task
@@ -23,7 +23,14 @@ class Component(Protocol):
 class Leadership:
     """A component that campaigns for the lease and runs the leader's components."""
 
-    def __init__(self, store: Store, components: Callable[[], Sequence[Component]]) -> None:
+    def __init__(
+        self,
+        store: Store,
+        components: Callable[[], Sequence[Component]],
+        prepare: Callable[[Store], Awaitable[None]] | None = None,
+    ) -> None:
+        """`prepare` runs at the start of each term, before the components."""
+        self._prepare = prepare
         self._store = store
         self._components = components
 
@@ -55,6 +62,8 @@ class Leadership:
             log.warning("this manager is no longer the leader")
 
     async def _lead(self, components: Sequence[Component], lost: asyncio.Event) -> None:
+        if self._prepare:
+            await self._prepare(self._store)
         async with asyncio.TaskGroup() as group:
             running = [
                 group.create_task(supervise(type(component).__name__, component.run, self._store))

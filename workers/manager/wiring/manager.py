@@ -22,6 +22,7 @@ from workers.manager.control.access.audit import Audit
 from workers.manager.control.access.gate import Gate
 from workers.manager.control.access.supplies import Supplies
 from workers.manager.control.access.user_sockets import UserSockets
+from workers.manager.features import old_objects
 from workers.manager.features.artifacts.space import UploadSpace
 from workers.manager.features.artifacts.uploads import Uploads
 from workers.manager.features.gossip.introducer import Introducer
@@ -123,6 +124,7 @@ class Manager:
                 Introducer(self._store, self._clock, self._rng),
                 csi_plugins=self._config.csi_plugin,
             ),
+            old_objects.repair,
         )
 
         def on_renewed(certificates: NodeCertificates) -> None:

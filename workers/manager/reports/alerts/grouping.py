@@ -19,8 +19,6 @@ def is_news(topic: AlertTopic | None, observation: Observation) -> bool:
 def record(topic: AlertTopic, observation: Observation, now: float) -> None:
     """Count the observation if it is news."""
     if is_news(topic, observation):
-        if topic.occurrence and not (topic.latest.severity or topic.latest.resolved):
-            topic.firing_severity = default_severity(topic.latest.event)  # from before 0.7.0
         topic.occurrence = observation.occurrence
         topic.latest.CopyFrom(observation.alert)
         topic.latest.at.CopyFrom(times.timestamp(now))
@@ -51,5 +49,5 @@ def take(topic: AlertTopic, now: float) -> Alert:
 
 def _interval_key(alert: Alert) -> str:
     """Keep a warning from delaying the critical alert with the same event."""
-    is_default = alert.severity in ("", default_severity(alert.event))
+    is_default = alert.severity == default_severity(alert.event)
     return alert.event if is_default else f"{alert.event} {alert.severity}"

@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from swarmd.api import times
 from swarmd.api.protos.alerts_pb2 import Alert
 from swarmd.store import ReadTx, get_cluster
-from workers.manager.reports.alerts.detection import default_severity
 from workers.manager.reports.alerts.text import format_time, sanitize, single_line
 
 
@@ -27,7 +26,7 @@ class Notice:
     node: str
     node_id: str
     topic: str
-    """The ID of the topic. It is empty for a test, and for an alert that 0.3.0 queued."""
+    """The ID of the topic. It is empty for a test, and can be for a stored alert."""
     replaced_severity: str = ""
 
     @property
@@ -36,14 +35,14 @@ class Notice:
 
 
 def of(tx: ReadTx, alert: Alert, topic: str = "") -> Notice:
-    """Return the notice for an alert, whichever release stored it."""
+    """Return the notice for an alert."""
     cluster = get_cluster(tx)
     repeats = f" ({alert.count} times)" if alert.count > 1 else ""
     return Notice(
         id=single_line(alert.id),
         event=single_line(alert.event),
         status="resolved" if alert.resolved else "firing",
-        severity=single_line(alert.severity) or _older_severity(alert),
+        severity=single_line(alert.severity),
         time=format_time(alert.at.seconds if times.is_valid(alert.at) else 0),
         text=single_line(sanitize(alert.message) + repeats),
         count=alert.count,
@@ -55,9 +54,3 @@ def of(tx: ReadTx, alert: Alert, topic: str = "") -> Notice:
         topic=topic,
         replaced_severity=single_line(alert.replaced_severity),
     )
-
-
-def _older_severity(alert: Alert) -> str:
-    """Return the severity of an alert that a version before 0.7.0 has stored."""
-    ends_outage = alert.event in ("node.recovered", "node.removed")
-    return default_severity("node.down" if ends_outage else alert.event)

@@ -20,6 +20,7 @@ from swarmd.errors import FailedPreconditionError
 from swarmd.store import Store
 from workers.manager.reports.alerts import delivery, notices
 from workers.manager.reports.alerts.delivery import AlertSender, Target
+from workers.manager.reports.alerts.detection import WARNING
 from workers.manager.reports.alerts.monitor import AlertMonitor
 from workers.manager.reports.alerts.notices import Notice
 from workers.manager.reports.alerts.targets import SENDERS, DeliveryError
@@ -68,6 +69,7 @@ class AlertsApi(AlertsServicer):
         alert = Alert(
             id=ids.new_id(self._rng),
             event="test",
+            severity=WARNING,
             at=times.timestamp(self._clock.now()),
             message="test alert from swarmd",
             count=1,

@@ -12,6 +12,7 @@ from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.paths import ROOT
 from workers.manager.reports.alerts import formats, notices
+from workers.manager.reports.alerts.detection import default_severity
 from workers.manager.reports.alerts.http_client import refusal_reason
 from workers.manager.reports.alerts.targets import Message
 
@@ -21,7 +22,8 @@ NOW = 86400
 
 async def encode(name: str, topic: str = "", **values) -> Message:
     async with Store(MemoryBackend(), FakeClock()) as store:
-        notice = notices.of(store.view(), Alert(**values), topic)
+        alert = Alert(**{"severity": default_severity(values.get("event", ""))} | values)
+        notice = notices.of(store.view(), alert, topic)
     return formats.FORMATS[AlertFormat(name)].encode(notice, NOW)
 
 
