@@ -1,4 +1,4 @@
-"""Backups with uploads, and their compatibility with release 0.3.0."""
+"""Backups with uploads."""
 
 import os
 import shutil
@@ -9,7 +9,6 @@ import pytest
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from tests.support.nodes.cluster import RealNode
-from tests.support.versions.releases import UpgradableNode, check_out, install_release
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
@@ -73,25 +72,3 @@ def test_omitted_uploads_are_reported(node, tmp_path):
     for name in ("plain", "lost"):
         result = restore(node, tmp_path / name, "--dry-run")
         assert (0, True) == (result.returncode, "of app is not in the backup" in result.stderr)
-
-
-def test_backups_are_compatible_with_release_0_3(tmp_path):
-    release = install_release(check_out("824e1bbc", tmp_path / "source"), tmp_path / "release")
-    with UpgradableNode() as old, RealNode() as new:
-        old.use(release)
-        old.run()
-        deploy(old, tmp_path)
-        assert 0 == back_up(old, tmp_path / "old").returncode
-        result = RealNode.ctl(old, "backup", "--include-uploads", str(tmp_path / "refused"))
-        assert "the leader is too old to back up uploads" in result.stderr
-        assert "too old to list uploads" in RealNode.ctl(old, "upload", "ls").stderr
-        old.kill_all()
-        assert 0 == restore(new, tmp_path / "old").returncode
-        new.run()
-        assert "app" in new.ctl("service", "ls").stdout
-
-        deploy(new, tmp_path, "update", "app")
-        back_up(new, tmp_path / "plain", "--no-uploads")
-        assert 0 == restore(old, tmp_path / "plain", "--dry-run").returncode
-        back_up(new, tmp_path / "full")
-        assert "written by a newer swarmd" in restore(old, tmp_path / "full", "--dry-run").stderr

@@ -1,4 +1,4 @@
-"""A deployment outlives its client and its leader. With an older manager, the client runs it."""
+"""A deployment outlives its client and its leader."""
 
 import json
 import signal
@@ -6,9 +6,8 @@ import signal
 import pytest
 
 from tests.integration.deployments.stacks import ctl, served, spawn, write_release
-from tests.support.consistency.quorum import Managers, host_pids, signal_all, skip_reason
-from tests.support.nodes.cluster import RealNode, wait
-from tests.support.versions.releases import UpgradableNode, check_out, install_release
+from tests.support.consistency.quorum import Managers, host_pids, signal_all
+from tests.support.nodes.cluster import wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
@@ -56,21 +55,3 @@ def test_rollback_ends_without_its_client_and_two_leaders(managers: Managers, tm
     finally:
         managers.wait_healthy()
         ctl(node, "stack rm --detach=false shop")
-
-
-@pytest.mark.skipif(bool(skip_reason()), reason=skip_reason())
-def test_client_deploys_and_rolls_back_while_a_manager_runs_0_3(tmp_path):
-    release = install_release(check_out("824e1bbc", tmp_path / "source"), tmp_path / "release")
-    with RealNode() as new, UpgradableNode("--hostname=old") as old:
-        old.use(release)
-        Managers([new, old]).form()
-        stderr = ctl(new, f"{write_release(tmp_path, 1, user='root')} shop").stderr
-        assert "takes no lock" in stderr
-        assert "upgrade old" in stderr
-
-        # The old manager does not have the API at all.
-        deploy = f"-s {old.socket} {write_release(tmp_path, 2, 'exit 4', user='root')}"
-        stderr = ctl(new, f"{deploy} --rollback-on-failure shop", 1).stderr
-        assert "upgrade the managers" in stderr
-        assert "The deployment of shop failed, and it is back at revision 1" in stderr
-        assert ["1"] == served(tmp_path)

@@ -1,21 +1,17 @@
-"""Roles apply through a follower, and fail closed while a manager runs an older release."""
+"""Roles apply through a follower."""
 
 import asyncio
-import os
-import signal
 
 import grpc
 import pytest
 
-from swarmd import api
 from swarmd.api import labels
 from swarmd.rpc.channel import dial_control
-from tests.support.consistency.quorum import Managers, node_id, skip_reason
-from tests.support.nodes.cluster import RealNode, wait
+from tests.support.consistency.quorum import Managers, node_id
+from tests.support.nodes.cluster import wait
 from tests.support.nodes.role_client import Client
 from tests.support.nodes.sandbox import ctl
 from tests.support.nodes.unix_users import User, open_to_users
-from tests.support.versions.releases import UpgradableNode, check_out, install_release
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
@@ -71,26 +67,3 @@ def test_leader_accepts_an_artifact_that_was_supplied_to_a_follower(managers: Ma
     finally:
         follower.ctl("role", "revoke", "--user=games")
         follower.ctl("service", "rm", "staging_web", "shop_web")
-
-
-@pytest.mark.skipif(bool(skip_reason()), reason=skip_reason())
-def test_no_role_is_granted_or_ignored_while_a_manager_runs_0_3(tmp_path):
-    release = install_release(check_out("824e1bbc", tmp_path / "source"), tmp_path / "release")
-    with UpgradableNode("--hostname=old") as old, RealNode() as new:
-        old.use(release)
-        managers = Managers([old, new])
-        managers.form()
-        grant = ("role", "grant", "viewer", "--user=games")
-
-        async def call_as_user():
-            async with await dial_control(new.socket) as channel:
-                await Client(channel, "games").refusal("ListClusters", api.ListClustersRequest())
-
-        assert old is managers.leader
-        asyncio.run(call_as_user())
-        assert "upgrade the managers" in new.ctl(*grant).stderr
-
-        os.kill(old.worker_pid("manager"), signal.SIGKILL)
-        wait(lambda: managers.leader is new, "the new release to lead")
-        managers.wait_healthy()
-        assert "needs swarmd 0.4.0 on every manager: upgrade old" in new.ctl(*grant).stderr

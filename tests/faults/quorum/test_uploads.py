@@ -1,6 +1,5 @@
 """Uploads are copied to every manager, and survive the loss of the one that received them."""
 
-import contextlib
 import json
 import os
 import signal
@@ -12,7 +11,6 @@ from swarmd import api
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from tests.support.consistency.quorum import (
-    Managers,
     host_pids,
     join_environment,
     manager_cluster,
@@ -22,7 +20,6 @@ from tests.support.consistency.quorum import (
 from tests.support.faults.disks import tmpfs_mounts
 from tests.support.manual.advice import follow
 from tests.support.nodes.cluster import RealNode, wait
-from tests.support.versions.releases import UpgradableNode, check_out, install_release
 
 pytestmark = [
     pytest.mark.faults,
@@ -116,18 +113,3 @@ def test_demotion_of_the_only_holder_can_be_forced(holder_and_full):
     holder, full = holder_and_full
     follow(full, full.ctl("node", "demote", "m0").stderr, "swarmctl node demote --force")
     wait(lambda: holder.report.get("role") == "worker", "the demotion")
-
-
-def test_manager_of_release_0_3_receives_copies_but_sends_none(tmp_path):
-    release = install_release(check_out("824e1bbc", tmp_path / "source"), tmp_path / "release")
-    with contextlib.ExitStack() as stack:
-        new, old = map(stack.enter_context, (named(0), UpgradableNode("--hostname=old")))
-        old.use(release)
-        managers = Managers([new, old])
-        managers.form()
-        deploy(new, tmp_path, "new")
-        wait_copies(new, "new", "2/2")
-        assert "complete" == listed(new, "new")["Status"]
-        deploy(old, tmp_path, "old")
-        wait_copies(new, "old", "1/2")
-        assert "old: this manager must be upgraded" in listed(new, "old")["Status"]

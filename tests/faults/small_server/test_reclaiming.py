@@ -4,12 +4,10 @@ import asyncio
 import contextlib
 import hashlib
 import os
-import signal
 from pathlib import Path
 
 import pytest
 
-from swarmd import api
 from swarmd.api.protos.artifacts_pb2 import SpaceRequest, UploadRequest
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactsStub
 from swarmd.rpc.channel import dial_control
@@ -19,9 +17,7 @@ from tests.support.consistency.quorum import manager_cluster, skip_reason
 from tests.support.faults import disks
 from tests.support.nodes.cluster import RealNode, wait
 from tests.support.nodes.sandbox import ctl
-from tests.support.paths import ROOT
 from tests.support.servers.docker_engine import docker_daemon, registry
-from tests.support.versions.releases import RELEASES, UpgradableNode, check_out, install_release
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
@@ -153,33 +149,6 @@ def test_follower_makes_room_for_uploads(tmp_path):
         app.deploy(*range(1, 7))
         assert not any("no space left" in node.log for node in managers.others(app.node))
         assert f"revision 1 cannot be restored: {GONE}" in app.warnings()
-
-
-def test_worker_keeps_its_releases_until_a_current_manager_responds(tmp_path):
-    old = install_release(check_out(RELEASES["0.5.0"], tmp_path / "source"), tmp_path / "old")
-    (source := tmp_path / "app").mkdir()
-    with disks.tmpfs_mounts() as mount, UpgradableNode() as manager, RealNode() as worker:
-        manager.use(old)
-        manager.run()
-        ctl(manager, "node", "update", "--availability=drain", manager.report["node_id"])
-        cluster = manager.call("ListClusters", api.ListClustersRequest()).clusters[0]
-        token = cluster.root_ca.join_tokens.worker
-        worker.environment |= {"SWARMD_JOIN_ADDR": manager.remote, "SWARMD_JOIN_TOKEN": token}
-        app = App(manager, source)
-        app.dirs = ArtifactDirs(StateDir(worker.state_dir))
-        app.dirs.root.symlink_to(mount("size=100m,mode=755"))  # always short of space
-        worker.run()
-        app.deploy(1, 2, 3, 4)
-        manager.swarmd("stop")
-        manager.wait_exit()
-        os.kill(worker.worker_pid("agent"), signal.SIGKILL)
-        wait(lambda: "cannot free disk space" in worker.log, "an attempt without a manager")
-        assert [1, 2, 3, 4] == app.installed()
-
-        manager.use(install_release(ROOT, tmp_path / "new"))
-        manager.run()
-        app.deploy(5)
-        wait(lambda: 1 not in app.installed(), "the deletion of the oldest release")
 
 
 def test_pull_that_runs_out_removes_the_images_of_old_revisions():

@@ -1,6 +1,5 @@
 """A replica returns to its data after its service, its node or the whole cluster was replaced."""
 
-import os
 import shutil
 
 from tests.integration.data.cluster import (
@@ -17,13 +16,6 @@ from tests.integration.data.cluster import (
 )
 from tests.support.manual.advice import follow
 from tests.support.nodes.cluster import RealNode, wait
-from tests.support.paths import ROOT
-from tests.support.versions.releases import (
-    UpgradableNode,
-    check_out,
-    install_release,
-    switch_release,
-)
 
 
 def test_replica_returns_after_removal_and_rejoin(one, two):
@@ -111,60 +103,3 @@ def test_backup_from_before_a_move_does_not_revive_the_source(one, two):
     ctl(one, "data", "move", "--no-copy", "db.1", "two")
     wait_starts(two, "db", "one", "two", "two")
     wait_starts(one, "db", "one")
-
-
-def test_directories_of_0_4_0_are_found_and_survive_a_downgrade(tmp_path):
-    old = install_release(check_out("0b20e5c0", tmp_path / "source"), tmp_path / "old")
-    with UpgradableNode("--hostname=one") as one, UpgradableNode("--hostname=two") as two:
-        one.use(old)
-        two.use(old)
-        one.start()
-        create(one, "gone")
-        ctl(one, "service", "rm", "gone")
-        join(two, one)
-        create(one, "db", on="two")
-
-        switch_release(one, new := install_release(ROOT, tmp_path / "new"))
-        wait(lambda: listed(one, "gone") == {"one": "orphaned"})
-        wait(lambda: listed(one, "db", "Error") == {"two": "node needs an upgrade"})
-        assert "two cannot move data" in one.ctl("data", "move", "db.1", "one").stderr
-        two.use(new)
-        swarmd(two, "restart")
-        wait(lambda: listed(one, "db", "Error") == {"two": ""})
-        ctl(one, "data", "move", "db.1", "one")
-
-        switch_release(one, old)
-        ctl(one, "service", "update", "--force", "db")
-        wait_starts(one, "db", "two", "one", "one")
-
-
-def test_directories_of_0_5_0_get_stamps_in_place_and_survive_a_downgrade(tmp_path):
-    old = install_release(check_out("8a61b32c", tmp_path / "source"), tmp_path / "old")
-    with UpgradableNode("--hostname=one") as one, UpgradableNode("--hostname=two") as two:
-        one.use(old)
-        two.use(old)
-        one.start()
-        create(one, "db")
-        join(two, one)
-
-        switch_release(one, new := install_release(ROOT, tmp_path / "new"))
-        wait(directory(one, "db").with_suffix(".json").exists, "the stamp")
-        wait_starts(one, "db", "one")
-        wait(lambda: ctl(one, "node", "ls", "--format={{.Status}}").lower().count("ready") == 2)
-        (directory(one, "db") / "sparse").write_text("rows")
-        os.truncate(directory(one, "db") / "sparse", 9 << 20)
-        ctl(one, "data", "move", "db.1", "two")
-        ctl(one, "data", "rm", "db.1", "one")
-        ctl(one, "data", "move", "db.1", "one")
-        create(one, "web", "--data-name=app")
-        assert "upgrade it to swarmd 0.6.0" in one.ctl("data", "move", "app", "two").stderr
-
-        switch_release(one, old)
-        ctl(one, "service", "update", "--force", "db")
-        ctl(one, "service", "update", "--force", "--detach", "web")
-        wait_error(one, "web", 'invalid swarmd.data-directory "named"')
-        assert not directory(one, "web").exists()
-
-        switch_release(one, new)
-        ctl(one, "service", "update", "--force", "db")
-        wait_starts(one, "db", "one", "two", "one", "one", "one")

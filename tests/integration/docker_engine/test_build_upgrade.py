@@ -1,4 +1,7 @@
-"""Local builds that 0.7.0 has deployed, on an upgraded node and in a half-upgraded cluster."""
+"""Revisions that 0.7.0 has stored without their local builds.
+
+The images are in Docker Engine, so tests/stored_data cannot contain them.
+"""
 
 import contextlib
 import itertools
@@ -17,15 +20,13 @@ from tests.support.versions.releases import (
     UpgradableNode,
     check_out,
     install_release,
-    switch_release,
 )
 
 pytestmark = pytest.mark.timeout(400)
 NUMBERS = itertools.count()
 
 
-@pytest.mark.parametrize("upgraded", ["both", "manager", "worker"])
-def test_builds_of_0_7_are_rolled_back(dockerd, tmp_path, upgraded):
+def test_builds_of_0_7_are_rolled_back(dockerd, tmp_path):
     name = f"127.0.0.1:1/app{next(NUMBERS)}"
 
     def build(version):
@@ -70,26 +71,26 @@ def test_builds_of_0_7_are_rolled_back(dockerd, tmp_path, upgraded):
         for version in (1, 2):
             build(version)
             run("deploy")
-        if upgraded == "both":
-            build(3)
-            run("restart", "shop")
+        build(3)
+        run("restart", "shop")
+        for node in (manager, worker):
+            assert 0 == node.swarmd("stop", "--tasks").returncode
+        for node in (manager, worker):
+            node.use(new)
+            node.start()
+        history = ("service", "history", "--format={{.Revision}}", "shop_app")
+        wait(lambda: "3" in manager.ctl(*history).stdout, "the record of the third build")
+        wait(lambda: len(client.images("0.swarmd.invalid/*")) == 3, "the tags")
         before = process()
-        for node in {"both": (manager, worker), "manager": [manager], "worker": [worker]}[upgraded]:
-            switch_release(node, new)
-        if upgraded == "both":
-            history = ("service", "history", "--format={{.Revision}}", "shop_app")
-            wait(lambda: "3" in manager.ctl(*history).stdout, "the record of the third build")
-            wait(lambda: len(client.images("0.swarmd.invalid/*")) == 3, "the tags")
-            client.prune_containers()
-            client.prune_images()
+        client.prune_containers()
+        client.prune_images()
         build(4)
         assert process() == before
-        version = before.environ()["V"]
         before.kill()
         wait(lambda: set(manager.settled().values()) - {before.pid}, "the replacement")
-        assert process().environ()["V"] == version
+        assert process().environ()["V"] == "3"
         run("rollback", "--to=1", "shop")
         assert process().environ()["V"] == "1"
         run("rm", "shop")
         assert 0 == worker.swarmd("leave", "--force").returncode
-        assert upgraded == "manager" or not client.images("0.swarmd.invalid/*")
+        assert not client.images("0.swarmd.invalid/*")

@@ -17,7 +17,6 @@ from tests.support.host.ports import free_port
 from tests.support.nodes.cluster import RealNode, wait
 from tests.support.paths import ROOT
 from tests.support.servers.webhook import Webhook, webhook
-from tests.support.versions.releases import UpgradableNode, check_out, install_release
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -155,24 +154,3 @@ def test_documented_command_sends_another_body_and_shows_a_refusal(node, tmp_pat
         assert receiver.last_request == ("/messages", "Bearer TOKEN")
         receiver.status, receiver.body = 403, b"token has expired"
         assert "token has expired" in node.ctl("alert", "test").stderr
-
-
-def test_release_0_3_refuses_a_format_and_preserves_a_stored_one(tmp_path):
-    old = install_release(check_out("824e1bbc", tmp_path / "source"), tmp_path / "old")
-    new = install_release(ROOT, tmp_path / "new")
-    with UpgradableNode("--engine-addr=supervisor://") as node, webhook() as receiver:
-
-        def alert_from(release: Path) -> dict[str, Any]:
-            assert node.swarmd("stop").returncode == 0
-            node.use(release)
-            node.run()
-            ctl(node, "alert", "test")
-            return receiver.accepted[-1]
-
-        node.use(new)
-        node.run()
-        configure(node, f"http://{receiver.address}", "slack")
-        assert alert_from(old)["event"] == "test"
-        result = RealNode.ctl(node, "cluster", "update", "--alert-format=ntfy")
-        assert "--alert-format needs swarmd 0.4.0 on every manager" in result.stderr
-        assert alert_from(new) == {"text": "`test alert from swarmd`"}
