@@ -8,7 +8,7 @@ import grpc_tools
 import pytest
 from grpc_tools import protoc
 
-from swarmd.api.generate import PACKAGE, ROOT, generate
+from swarmd.api.generate import JSON_MESSAGES, PACKAGE, ROOT, generate
 from tests.support.paths import ROOT as CHECKOUT
 
 CHECK = CHECKOUT / "tests/interop/swarmkit/check_wire.py"
@@ -40,6 +40,8 @@ def test_generated_code_is_up_to_date(tmp_path: Path):
     committed = {path.name: path.read_text() for path in (ROOT / PACKAGE).glob("*_pb2*")}
     assert sorted(generated) == sorted(committed)
     stale = [name for name in generated if _code(generated[name]) != _code(committed[name])]
+    if (tmp_path / JSON_MESSAGES).read_text() != (ROOT / JSON_MESSAGES).read_text():
+        stale.append(JSON_MESSAGES.name)
     assert [] == stale, "run python swarmd/api/generate.py"
 
 
