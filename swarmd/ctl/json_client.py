@@ -49,7 +49,9 @@ class Manager:
             raise missing_call_error(method)  # It has expected a TLS handshake.
         self._has_answered, answer = True, json.loads(line)
         if "error" in answer:
-            raise _ERRORS.get(answer["status"], SwarmError)(answer["error"])
+            error = _ERRORS.get(answer["status"], SwarmError)(answer["error"])
+            error.status = Status(answer["status"])
+            raise error
         response: Fields = answer["response"]
         return response
 

@@ -92,7 +92,8 @@ def test_commands_while_a_manager_joins(old_shop):
     restart_with(shop.node, lambda tx: tx.nodes.create(joining))
 
     shop.write(release=2)
-    for line in ("deploy", "rollback shop", "rm shop", "stack stop shop", "service stop shop_web"):
+    daily = ("deploy", "rollback shop", "rm shop", "stop shop", "restart web")
+    for line in (*daily, "stack stop shop", "service stop shop_web"):
         output = " ".join(shop.run(line, 1).split())
         assert "no service was changed" in output, line
         assert "try again" in output, line

@@ -3,18 +3,16 @@
 import contextlib
 import time
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import TypeVar
 
 import click
 
 from swarmd import api
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.connection_errors import ReconnectError, is_disconnected
+from swarmd.ctl.deployment_calls import POLL_SECONDS, RECONNECT_SECONDS
 from swarmd.errors import SwarmError
 
-RECONNECT_SECONDS: Final = 60.0
-"""How long a command that follows a stream or a deployment waits for a manager."""
-_POLL_SECONDS: Final = 0.5
 _T = TypeVar("_T")
 
 
@@ -30,7 +28,7 @@ async def wait_for_manager(control: Control, error: Exception) -> None:
     deadline = time.monotonic() + RECONNECT_SECONDS
     request = api.ListServicesRequest(filters=api.ListServicesRequest.Filters(names=["-"]))
     while time.monotonic() < deadline:
-        await asyncio.sleep(_POLL_SECONDS)
+        await asyncio.sleep(POLL_SECONDS)
         try:
             await control.api.ListServices(request)
         except aio.AioRpcError as failure:

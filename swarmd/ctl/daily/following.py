@@ -3,15 +3,18 @@
 import contextlib
 import os
 import time
-from collections.abc import Sequence
+from collections.abc import Coroutine, Sequence
 from typing import Any, Final
 
+from swarmd.ctl.deployment_calls import DeploymentCalls
 from swarmd.ctl.json_client import Manager
 from swarmd.ctl.json_messages import (
+    CancelDeploymentResponse,
     Deployment,
     DeploymentFailure,
     Fields,
     GetDeploymentResponse,
+    ListDeploymentsResponse,
     ListProgramsResponse,
     Program,
     Progress,
@@ -19,15 +22,61 @@ from swarmd.ctl.json_messages import (
 )
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped, warn_wrapped
-from swarmd.errors import ExitStatus, SwarmError, UnavailableError
+from swarmd.errors import ExitStatus, SwarmError
 
 _PAST: Final = {"start": "Started", "stop": "Stopped", "restart": "Restarted", "change": "Changed"}
 _OUTPUT_LINES: Final = 10
-_RECONNECT_SECONDS: Final = 60.0
-_POLL_SECONDS: Final = 0.5
 _NOTICE_SECONDS: Final = 5.0
 _SLOW_SECONDS: Final = 15.0
 _ID_CHARS: Final = 25
+_RESPONSES: Final = {
+    "CancelDeployment": CancelDeploymentResponse,
+    "GetDeployment": GetDeploymentResponse,
+    "ListDeployments": ListDeploymentsResponse,
+    "StartOperation": StartDeploymentResponse,
+}
+
+
+class _Calls(DeploymentCalls):
+    """The calls as JSON. They block instead of suspending, so `_run` needs no event loop."""
+
+    def __init__(self, manager: Manager, lock_timeout: float | None) -> None:
+        super().__init__(os.urandom(_ID_CHARS).hex()[:_ID_CHARS], lock_timeout)
+        self._manager = manager
+
+    def is_active(self, deployment: Deployment) -> bool:
+        return deployment.state in ("RUNNING", "ROLLING_BACK")
+
+    async def _send(self, method: str, request: Fields) -> Any:
+        return _RESPONSES[method](self._manager.call(f"Deployments/{method}", **request))
+
+    async def _sleep(self, seconds: float) -> None:
+        time.sleep(seconds)  # noqa: ASYNC251 - there is no event loop
+
+    def _get_status(self, error: Exception) -> str:
+        return error.status.name if isinstance(error, SwarmError) else ""
+
+    def _notify(self, text: str, cause: Exception | None = None) -> None:
+        echo_wrapped(f"{text}: {cause}" if cause else text, err=True)
+
+    def _describe_lock(self, other: Deployment) -> tuple[str, str]:
+        obstacle = f"{other.origin.author} is still changing {other.subject}"
+        return obstacle, f"cancel that with `swarmctl deployment cancel {other.id}`"
+
+    def _lock_error(self, obstacle: str, remedy: str) -> SwarmError:
+        return SwarmError(f"nothing was changed: {obstacle}; you can {remedy}")
+
+    def _outage_error(self, seconds: float, cause: Exception) -> SwarmError:  # noqa: ARG002
+        return SwarmError(f"the outcome is unknown: {cause}")
+
+
+def _run(coroutine: Coroutine[Any, None, Any]) -> Any:
+    """Return the result of a coroutine that never suspends. Importing asyncio takes too long."""
+    try:
+        coroutine.send(None)
+    except StopIteration as end:
+        return end.value
+    raise AssertionError("a call of a daily command has suspended")
 
 
 class Operation:
@@ -39,6 +88,7 @@ class Operation:
         verb: str,
         subject: str,
         names: Sequence[str],
+        timeout: float,
         *,
         is_quiet: bool = False,
     ) -> None:
@@ -47,7 +97,8 @@ class Operation:
         self._verb = verb
         self._subject = subject
         self._status = words.command("status" if names[1:] else f"status {names[0]}")
-        self._id = os.urandom(_ID_CHARS).hex()[:_ID_CHARS]
+        self._timeout = timeout
+        self._calls = _Calls(manager, timeout or None)
         self._began_at = time.monotonic()
         self._printed: set[str] = set()
 
@@ -55,34 +106,19 @@ class Operation:
     def _seconds(self) -> float:
         return time.monotonic() - self._began_at
 
-    def begin(self, fields: Fields, timeout: float) -> StartDeploymentResponse:
+    def begin(self, fields: Fields) -> StartDeploymentResponse:
         """Start the operation, after any deployment that has the lock of one of its stacks."""
-        fields = {"id": self._id, "action": self._verb.upper(), "timeout_seconds": timeout} | fields
-        while True:
-            response = StartDeploymentResponse(self._call("StartOperation", **fields))
-            if not (other := response.other):
-                if response.deployment.action == "SERVICE_CHANGE":
-                    self._verb = "change"
-                return response
-            obstacle = (
-                f"{other.origin.author} is still changing {other.subject}; you can cancel that"
-                f" with `swarmctl deployment cancel {other.id}`"
-            )
-            if timeout and self._seconds > timeout:
-                raise SwarmError(f"nothing was changed: {obstacle}")
-            self._notify(f"Waiting: {obstacle}")
-            if other.detached:
-                self._call("CancelDeployment", id=other.id, only_if_blocked=True)
-            time.sleep(_POLL_SECONDS)
+        own = {"id": self._calls.id, "action": self._verb.upper(), "timeout_seconds": self._timeout}
+        response: StartDeploymentResponse = _run(self._calls.start("StartOperation", own | fields))
+        if response.deployment.action == "SERVICE_CHANGE":
+            self._verb = "change"
+        return response
 
     def follow(self, deployment: Deployment) -> Deployment:
         """Wait for the end, and explain a delay."""
         try:
-            while deployment.state in ("RUNNING", "ROLLING_BACK"):
-                version = deployment.meta.version.index
-                response = GetDeploymentResponse(
-                    self._call("GetDeployment", id=self._id, known_version=version)
-                )
+            while self._calls.is_active(deployment):
+                response: GetDeploymentResponse = _run(self._calls.poll(deployment))
                 deployment = response.deployment
                 if deployment.state == "ROLLING_BACK":
                     self._notify(f"Rolling back {self._subject}")
@@ -180,15 +216,3 @@ class Operation:
         if text not in self._printed:
             self._printed.add(text)
             echo_wrapped(text, err=True)
-
-    def _call(self, method: str, **request: Any) -> Fields:
-        """Call a method that is safe to repeat, across a manager restart or a leader change."""
-        deadline = time.monotonic() + _RECONNECT_SECONDS
-        while True:
-            try:
-                return self._manager.call(f"Deployments/{method}", **request)
-            except UnavailableError as error:
-                if time.monotonic() > deadline:
-                    raise SwarmError(f"the outcome is unknown: {error}") from error
-                self._notify(f"Waiting up to {_RECONNECT_SECONDS:g} s for a manager: {error}")
-            time.sleep(_POLL_SECONDS)

@@ -140,8 +140,8 @@ def run(verb: str, names: Sequence[str], timeout_seconds: float | None) -> NoRet
                 sys.exit(ExitStatus.CLEAN)
             place = f" on {found.hostname or 'this server'}" if settings.hosts else ""
             subject = words.listed([target.name for target in found.targets]) + place
-            operation = Operation(manager, verb, subject, names)
-            deployment = operation.begin(_select(found.targets), timeout).deployment
+            operation = Operation(manager, verb, subject, names, timeout)
+            deployment = operation.begin(_select(found.targets)).deployment
             sys.exit(operation.report(operation.follow(deployment)))
 
 
@@ -166,8 +166,10 @@ def _start_program(
         if flags:
             spec = flags.apply(spec, settings, is_new=not program.current)
         program.set_command(spec, has_own_path=bool(own_path))
-        operation = Operation(manager, "start", name, [name], is_quiet=given.get("quiet", False))
-        response = operation.begin(program.request(spec), timeout)
+        operation = Operation(
+            manager, "start", name, [name], timeout, is_quiet=given.get("quiet", False)
+        )
+        response = operation.begin(program.request(spec))
         if not operation.is_quiet:
             program.show(spec, response.differences, node.hostname or "this server")
         if "dir" not in given:

@@ -18,8 +18,8 @@ from swarmd.api.releases import deployments
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.deployments import (
     NO_LIMIT_SECONDS,
-    Starter,
-    call,
+    Calls,
+    start_deployment,
     start_operation,
 )
 from swarmd.ctl.client.reconnection import optional
@@ -45,7 +45,7 @@ async def run_deployment(
     """Start and follow a deployment, and return the command's exit status."""
     request.detached = options.detach
     request.timeout_seconds = min(options.timeout_seconds or 0, NO_LIMIT_SECONDS)
-    deployment = await Starter(control, options.lock_timeout).start(request, prepare)
+    deployment = await start_deployment(control, request, options.lock_timeout, prepare)
     return await follow(control, deployment, options)
 
 
@@ -128,6 +128,7 @@ async def wait(
 ) -> messages.GetDeploymentResponse:
     """Show the progress until the deployment ends. `report` receives each of its versions."""
     response = messages.GetDeploymentResponse(deployment=deployment)
+    calls = Calls(control, deployment.id)
     advisors: dict[str, Advisor] = {}
     outputs: dict[str, list[str]] = {}
     with contextlib.closing(ProgressDisplay(quiet=quiet)) as display:
@@ -137,10 +138,7 @@ async def wait(
                 advisor = advisors.setdefault(entry.service.id, Advisor(control, display))
                 with optional():  # the next call waits for a manager
                     await advisor.advise(entry.service, deployments.to_progress(entry))
-            request = messages.GetDeploymentRequest(
-                id=deployment.id, known_version=deployment.meta.version.index
-            )
-            response = await call(control, "GetDeployment", request)
+            response = await calls.poll(deployment)
             deployment = response.deployment
             await _add_missing_output(control, deployment, outputs)
             with display.replacing():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from swarmd.ctl.client import deployments
+from swarmd.ctl import deployment_calls
 from tests.integration.advice.steps import ctl, refusal, variables, wait_replicas
 from tests.integration.deployments.stacks import served, spawn, write_release
 from tests.support.manual.advice import follow
@@ -80,7 +80,7 @@ def test_deployment_behind_another_one(node, tmp_path):
 
 
 def test_deployment_without_a_leader(tmp_path, monkeypatch):
-    monkeypatch.setattr(deployments, "RECONNECT_SECONDS", 0.1)
+    monkeypatch.setattr(deployment_calls, "RECONNECT_SECONDS", 0.1)
     with RealNode() as node:
         node.run()
         crash = f"kill -KILL {node.pid}; until [ -e finish ]; do sleep 0.1; done"
