@@ -6,6 +6,7 @@ import pytest
 
 from swarmd import api
 from swarmd.common.clock import SystemClock
+from swarmd.rpc.control_socket import dial_control
 from swarmd.security import data_key
 from swarmd.state.state_dir import StateDir
 from swarmd.store import SqliteBackend, Store
@@ -19,6 +20,9 @@ from tests.support.versions.releases import (
     install_release,
     switch_release,
 )
+from workers.web.cluster import Cluster
+from workers.web.dashboard.actions import ACTIONS
+from workers.web.http.messages import HttpError
 
 
 @pytest.mark.timeout(400)
@@ -69,6 +73,11 @@ def restart_with(node, change):
     node.start()
 
 
+async def act_in_dashboard(node, action, target):
+    async with await dial_control(node.socket) as channel:
+        await ACTIONS[action](Cluster(channel), target, {"revision": 1})
+
+
 @pytest.mark.timeout(240)
 def test_change_of_an_imported_service_is_made_but_not_awaited(old_shop):
     spec = {
@@ -97,6 +106,9 @@ def test_commands_while_a_manager_joins(old_shop):
         output = " ".join(shop.run(line, 1).split())
         assert "no service was changed" in output, line
         assert "try again" in output, line
+    for action, target in (("stop", "shop_web"), ("roll back stack", "shop")):
+        with pytest.raises(HttpError, match="no service was changed"):
+            asyncio.run(act_in_dashboard(shop.node, action, target))
     assert [1, 1] == shop.releases()
 
     output = shop.run("rollback bot")

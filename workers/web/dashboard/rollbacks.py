@@ -6,7 +6,11 @@ from random import SystemRandom
 from typing import Any
 
 from swarmd import api
-from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
+from swarmd.api.protos.deployments_pb2 import (
+    Deployment,
+    ListDeploymentsRequest,
+    StartDeploymentRequest,
+)
 from swarmd.api.protos.deployments_pb2_grpc import DeploymentsStub
 from swarmd.api.protos.revisions_pb2 import ListStackRevisionsRequest
 from swarmd.api.protos.revisions_pb2_grpc import ReleasesStub
@@ -15,6 +19,7 @@ from swarmd.api.releases.rollbacks import Target
 from swarmd.common import ids
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc import rollbacks
+from swarmd.rpc.unsupported import joining_error
 from workers.web.cluster import Cluster
 from workers.web.dashboard.views import View
 from workers.web.http.messages import HttpError
@@ -69,7 +74,10 @@ async def roll_back_stack(cluster: Cluster, name: str, body: Mapping[str, Any]) 
         revision=number,
         detached=True,
     )
-    response = await cluster.change(DeploymentsStub(cluster.channel).StartDeployment, request)
+    stub: Any = DeploymentsStub(cluster.channel)
+    if (await stub.ListDeployments(ListDeploymentsRequest(stack=name))).unsupported:
+        raise HttpError(409, str(joining_error()))
+    response = await cluster.change(stub.StartDeployment, request)
     if not response.HasField("deployment"):
         obstacle = response.migration or "another deployment"
         raise HttpError(409, f"{obstacle} is running: try again when it has ended")
