@@ -34,7 +34,6 @@ RUN_ELSEWHERE = {
     "swarmctl node retire": "packages/server_life.py",
     "swarmctl node roll": "packages/rolls/reboots.py",
     "swarmctl service inspect": "integration/daily/test_start.py",
-    "swarmctl service restart": "integration/deployments/test_releases.py",
     "swarmctl service scale": "integration/clients/test_swarmctl.py",
     "swarmctl service signal": "integration/services/test_process_control.py",
     "swarmctl stats": "integration/monitoring/test_alerts_and_stats.py",
