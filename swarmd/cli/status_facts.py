@@ -109,7 +109,7 @@ def _versions(
     versions = {**workers, "swarmd": str(facts.get("version", ""))}
     for supervisord in supervisords:
         with contextlib.suppress(UnavailableError):
-            versions["supervisord's plugin"], _ = supervisord.plugin()
+            versions["supervisord's plugin"] = supervisord.plugin_version()
     return versions
 
 

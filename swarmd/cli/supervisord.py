@@ -183,13 +183,14 @@ class Supervisord:
             return None
         return info
 
-    def plugin(self) -> tuple[str, list[str]]:
-        """Return the plugin's version and the task settings that it reports."""
-        try:
-            info = json.loads(self.call("swarmd.getPlugin"))
-        except xmlrpc.client.Fault:
-            return "0.1.0", []  # That version lacks the method.
-        return info["version"], info["settings"]
+    def plugin_version(self) -> str:
+        """Return the version of swarmd's plugin, or "" if there is none."""
+        with contextlib.suppress(xmlrpc.client.Fault):
+            return str(json.loads(self.call("swarmd.getPlugin"))["version"])
+        with contextlib.suppress(xmlrpc.client.Fault):
+            self.call("swarmd.getInfo")
+            return "0.1.0"  # It lacks getPlugin, and must be recognized to be refused.
+        return ""
 
     def stop_program(self) -> None:
         """Stop swarmd without waiting for it to exit."""
@@ -206,18 +207,19 @@ class Supervisord:
         except xmlrpc.client.Fault as fault:
             if fault.faultCode != Faults.UNKNOWN_METHOD:
                 raise
-            infos = self.call("supervisor.getAllProcessInfo")  # an older plugin hides no tasks
+            # `swarmd stop --tasks` is the fix for an outdated plugin, so it must work with any.
+            infos = self.call("supervisor.getAllProcessInfo")
         if self.task_ids is not None:
             return [info for info in infos if info["name"].rpartition(".")[2] in self.task_ids]
         return [info for info in infos if info["name"] != PROGRAM]
 
     def task_details(self) -> dict[str, dict[str, Any]]:
         """Return the plugin's status of each task by ID, which has more than the process info."""
-        for method in ("swarmd.getChanges", "swarmd.changes"):  # the latter before 0.4.0
-            with contextlib.suppress(xmlrpc.client.Fault):
-                programs = json.loads(self.call(method, "", 0, ""))["programs"]
-                return {program["id"]: program for program in programs}
-        return {}
+        try:
+            programs = json.loads(self.call("swarmd.getChanges", "", 0, ""))["programs"]
+        except xmlrpc.client.Fault:
+            return {}
+        return {program["id"]: program for program in programs}
 
     def unwritten_log(self, path: Path) -> str:
         """Return the end of the output that could not be written to a log, if that is known."""

@@ -1,6 +1,5 @@
 """Checks of the node's problems, and of the host's programs, cgroups, clock and boot."""
 
-import contextlib
 import ctypes
 import os
 import shutil
@@ -11,17 +10,14 @@ from typing import Final
 
 import psutil
 
-from swarmd.cli import supervisord as sv
 from swarmd.cli.doctor import files
 from swarmd.cli.doctor.findings import Finding, error, ok, skipped, warning
 from swarmd.cli.node_report import NodeReport
-from swarmd.cli.node_state import stall_error
 from swarmd.cli.preflight import uses_saved_options
 from swarmd.cli.systemd import OBSTACLE_FIX, UNIT, boot_entries, describe_obstacles, find_unit
 from swarmd.config import NodeConfig
 from swarmd.ctl.boot import boot_advice, node_sections
 from swarmd.ctl.supervisord import predecessor
-from swarmd.errors import UnavailableError
 from swarmd.security.certificates import parse_chain, root_validity_error, validity_error
 from swarmd.state.state_dir import StateDir
 from swarmd.system.distribution import install_hint, ntp_hint
@@ -102,13 +98,9 @@ def check_cgroups(_config: NodeConfig) -> Iterator[Finding]:
         yield ok("the cpu, memory and pids controllers are available")
 
 
-def check_sandbox(config: NodeConfig) -> Iterator[Finding]:
-    """Check that the kernel and the running supervisord can confine host processes."""
-    obstacle, state_dir = sandbox_support.find_obstacle(), StateDir(config.state_dir)
-    for supervisord in () if obstacle or stall_error(state_dir) else sv.supervisords(state_dir):
-        with contextlib.suppress(UnavailableError):
-            version, settings = supervisord.plugin()
-            obstacle = sandbox_support.plugin_obstacle(version, settings)
+def check_sandbox(_config: NodeConfig) -> Iterator[Finding]:
+    """Check that the kernel can confine host processes."""
+    obstacle = sandbox_support.find_obstacle()
     if obstacle is None:
         yield ok("host processes can be sandboxed")
         return

@@ -2,7 +2,6 @@
 
 import errno
 import os
-from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple
 
@@ -19,16 +18,6 @@ class Obstacle(NamedTuple):
 
 
 NOT_ROOT: Final = Obstacle("the node does not run as root", "run it as root")
-
-
-def plugin_obstacle(version: str, settings: Collection[str]) -> Obstacle | None:
-    """Return an obstacle if supervisord has been running since before an upgrade."""
-    if "path_rules" in settings:
-        return None
-    return Obstacle(
-        f"supervisord still runs the plugin of swarmd {version}",
-        "run `swarmd stop --tasks` and then `swarmd start`, which restarts the node's tasks",
-    )
 
 
 def find_obstacle() -> Obstacle | None:

@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 
 from swarmd.state.state_dir import StateDir
+from swarmd.system.versions import OLDEST_PLUGIN
 from tests.support.servers.host_engine import HostEngine, host_engine, state_directory
-from tests.support.versions.releases import check_out
+from tests.support.versions.releases import RELEASES, check_out
 from workers.agent.executors.supervisor import private_supervisord
 
 
@@ -24,18 +25,18 @@ async def engine(state_dir: StateDir) -> AsyncIterator[HostEngine]:
         yield running
 
 
-@pytest.fixture(params=["current", "0.2.0"])
+@pytest.fixture(params=["current", OLDEST_PLUGIN])
 async def any_engine(
     request: pytest.FixtureRequest,
     state_dir: StateDir,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> AsyncIterator[HostEngine]:
-    """Provide an engine with the current plugin, then one with the 0.2.0 plugin."""
+    """Provide an engine with the current plugin, then one with the oldest usable plugin."""
     if request.param != "current":
-        source = check_out("1ac778c", tmp_path / "release")
+        source = check_out(RELEASES[request.param], tmp_path / "release")
         monkeypatch.setattr(private_supervisord, "environment", lambda: {"PYTHONPATH": str(source)})
-        # The launcher would load the current plugin, so start supervisord as 0.2.0 does.
+        # The launcher would load the current plugin, so start supervisord without it.
         monkeypatch.setattr(
             private_supervisord, "python_command", lambda *args: (sys.executable, "-m", *args)
         )

@@ -15,6 +15,7 @@ from swarmd.api.scheduling import node_problems
 from swarmd.ctl.views.rows import node_fields
 from swarmd.errors import CannotBootError
 from swarmd.state.state_dir import StateDir
+from swarmd.system.versions import OLDEST_PLUGIN
 from tests.fakes.running_node import is_alive
 from tests.support.servers.host_engine import (
     HostEngine,
@@ -26,16 +27,12 @@ from tests.support.servers.host_engine import (
     task_pid,
     wait_exit_error,
 )
-from tests.support.versions import legacy_plugin
 from workers.agent.executors.errors import (
     AlreadyStartedError,
     ExecutorError,
     RejectedError,
 )
-from workers.agent.executors.supervisor import private_supervisord
 from workers.agent.executors.supervisor.cgroup import V2, parse_mounts, parse_own
-from workers.agent.executors.supervisor.messages import FIRST_PLUGIN
-from workers.agent.executors.supervisor.plugin import interface
 
 pytestmark = pytest.mark.timeout(60)
 as_root = pytest.mark.skipif(os.getuid() != 0, reason="needs root")
@@ -167,20 +164,14 @@ async def test_new_executor_adopts_running_and_exited_tasks(
         assert (supervisord, pid) == (second.pid, await task_pid(second.controller(running)))
 
 
-async def test_tasks_run_with_the_first_plugin_version(
-    state_dir: StateDir, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    older = private_supervisord._CONFIG.replace(interface.__package__, legacy_plugin.__name__)
-    monkeypatch.setattr(private_supervisord, "_CONFIG", older)
-    async with host_engine(state_dir) as engine:
-        assert FIRST_PLUGIN == engine.executor._link.plugin
-        node = api.Node()
-        await engine.executor.describe(node.description)
-        pending = "restart pending: supervisord runs the plugin of swarmd 0.1.0"
-        assert pending == node_fields(node, "", b"")["Problems"]
-        assert not node_problems.of(node)  # which scheduling, alerts and metrics use
-        labels = {"swarmd.stopasgroup": "true"}
-        assert "hello\n" == await engine.run_task("echo", "hello", labels=labels)
+@pytest.mark.parametrize("any_engine", [OLDEST_PLUGIN], indirect=True)
+async def test_tasks_run_with_the_oldest_plugin(any_engine: HostEngine) -> None:
+    node = api.Node()
+    await any_engine.executor.describe(node.description)
+    pending = f"restart pending: supervisord runs the plugin of swarmd {OLDEST_PLUGIN}"
+    assert pending == node_fields(node, "", b"")["Problems"]
+    assert not node_problems.of(node)  # which scheduling, alerts and metrics use
+    assert "hello\n" == await any_engine.run_task("echo", "hello")
 
 
 async def test_parent_supervisord_is_used(

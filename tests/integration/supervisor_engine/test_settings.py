@@ -34,6 +34,7 @@ from workers.agent.executors.errors import (
     RejectedError,
 )
 from workers.agent.executors.supervisor import private_supervisord
+from workers.agent.executors.supervisor.messages import PluginInfo
 
 pytestmark = pytest.mark.timeout(90)
 as_root = pytest.mark.skipif(os.getuid() != 0, reason="needs root")
@@ -104,20 +105,12 @@ async def test_health_check_has_the_same_restrictions(engine: HostEngine, tmp_pa
     assert (nice, group, int(bounding, 16), no_new_privileges) == ("19", "4711", 0, "1")
 
 
-@as_root
-@pytest.mark.parametrize("any_engine", ["0.2.0"], indirect=True)
-async def test_older_plugin_rejects_unsupported_settings(any_engine: HostEngine) -> None:
-    cases: dict[str, dict[str, Any]] = {
-        "capability_drop": {"capability_drop": ["ALL"]},
-        "capability_add": {"capability_add": ["CHOWN"]},
-        "nice": {"labels": {"swarmd.nice": "0"}},
-        "notify": {"labels": NOTIFY},
-        "wait_for_children": {"labels": WAIT_FOR_CHILDREN},
-        "runtime_directories": {"labels": {"swarmd.runtime-directory": "app"}},
-    }
-    for name, fields in cases.items():
-        with pytest.raises(RejectedError, match=rf"^{name}.* 0\.2\.0.*stop --tasks"):
-            await any_engine.prepare_task("true", **fields)
+async def test_setting_that_the_plugin_lacks_is_rejected(engine: HostEngine) -> None:
+    """Every usable plugin has all of today's settings, so this one stands for the next."""
+    link = engine.executor._link
+    link.plugin = PluginInfo("0.8.0", link.plugin.settings - {"nice"})
+    with pytest.raises(RejectedError, match=r"^nice: .* 0\.8\.0.*stop --tasks"):
+        await engine.prepare_task("true", labels={"swarmd.nice": "0"})
 
 
 async def test_nice(engine: HostEngine) -> None:

@@ -119,10 +119,7 @@ class SupervisorExecutor:
 
     async def describe(self, description: api.NodeDescription) -> None:
         """Advertise the engine if it is reachable, so that host processes are scheduled here."""
-        try:
-            await self._link.wait_connected()
-        except TemporaryError as error:
-            log.warning("host processes cannot run here", extra=fields(reason=str(error)))
+        if not await self._link.is_available():
             return
         description.engine.plugins.add(type="Engine", name="supervisor")
         self._sandbox_host.describe(description)

@@ -113,7 +113,7 @@ def running_copies(holders: Iterable[Holder]) -> list[Copy]:
 async def find(state_dir: StateDir, preferred: str = "") -> AsyncIterator[list[Holder]]:
     """Yield the running supervisords, once the processes of all others are gone.
 
-    Raise TemporaryError if one is hung or still stopping, because its tasks may still be running.
+    Raise TemporaryError if one is hung, stopping or outdated, because its tasks may be running.
     """
     task_ids = await asyncio.to_thread(TaskDirs(state_dir).task_ids)
     holders = []
@@ -121,6 +121,7 @@ async def find(state_dir: StateDir, preferred: str = "") -> AsyncIterator[list[H
         for url in await asyncio.to_thread(supervisords.urls, state_dir, preferred):
             client = clients.enter_context(contextlib.closing(SupervisorClient(url)))
             try:
+                await client.plugin()
                 changes = await client.changes("", 0, "")
             except NoPluginError:
                 continue

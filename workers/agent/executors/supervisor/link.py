@@ -19,17 +19,20 @@ from swarmd.common.clock import Clock
 from swarmd.common.concurrency import sleep_aligned, time_limit
 from swarmd.common.logs import fields, get_logger
 from swarmd.system import libc
-from workers.agent.executors.errors import GoneError, TemporaryError
+from workers.agent.executors.errors import GoneError, RejectedError, TemporaryError
 from workers.agent.executors.supervisor.messages import (
-    FIRST_PLUGIN,
     Changes,
     HeldSocket,
     HostInfo,
+    PluginInfo,
     ProgramSettings,
     ProgramStatus,
 )
-from workers.agent.executors.supervisor.plugin_compat import adapt_settings
-from workers.agent.executors.supervisor.rpc import SupervisorClient, UnreachableError
+from workers.agent.executors.supervisor.rpc import (
+    OutdatedPluginError,
+    SupervisorClient,
+    UnreachableError,
+)
 
 log = get_logger(__name__)
 
@@ -105,22 +108,19 @@ class Link:
         self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
         self._client: SupervisorClient | None = None
         self._connected = asyncio.Event()
+        self._has_answered = asyncio.Event()  # connected, or refused for its plugin
         self._changed = asyncio.Event()
         self._boot = ""
         self._sequence = 0
         self._programs: dict[str, ProgramStatus] = {}
         self._waiters: dict[str, list[asyncio.Future[None]]] = {}
         self.info: HostInfo | None = None
-        self.plugin = FIRST_PLUGIN
+        self.plugin = PluginInfo("", frozenset())
         self.sockets: list[HeldSocket] = []
 
     @property
     def url(self) -> str:
         return self._client.url if self._client else ""
-
-    @property
-    def creates_log_directories(self) -> bool:
-        return self._client is not None and not self._client.is_legacy
 
     async def run(self) -> None:
         """Keep the cache up to date until cancelled, reconnecting as needed."""
@@ -132,12 +132,26 @@ class Link:
                         await self._run_connection()
                     except TemporaryError as error:
                         self._connected.clear()
-                        if self._backoff.failures >= _FAILURES_BEFORE_PROBLEM:
+                        if is_outdated := isinstance(error, OutdatedPluginError):
+                            self._has_answered.set()
+                        else:
+                            self._has_answered.clear()
+                        if is_outdated or self._backoff.failures >= _FAILURES_BEFORE_PROBLEM:
                             self._on_problem(f"cannot start host processes: {error}")
                         log.warning(
                             "supervisord for tasks is unreachable", extra=fields(reason=str(error))
                         )
                     await self._clock.sleep(self._backoff.next())
+
+    async def is_available(self) -> bool:
+        """Wait for a connection, unless the plugin is outdated, and return whether there is one.
+
+        A node that waited in vain could count as down, and its programs would start elsewhere too.
+        """
+        with contextlib.suppress(TimeoutError):
+            async with time_limit(_CONNECT_TIMEOUT):
+                await self._has_answered.wait()
+        return self._connected.is_set()
 
     async def wait_connected(self) -> SupervisorClient:
         """Wait for a connection and return its client. Raise TemporaryError on timeout."""
@@ -159,7 +173,12 @@ class Link:
         Raise RejectedError if the running plugin is too old for its settings.
         """
         client = await self.wait_connected()
-        settings = adapt_settings(settings, self.plugin)
+        if missing := settings.unsupported_fields(self.plugin.settings):
+            raise RejectedError(
+                f"{', '.join(missing)}: not supported by this node's supervisord, which still runs"
+                f" the plugin of swarmd {self.plugin.version}; run `swarmd stop --tasks` and then"
+                " `swarmd start` to update it (this restarts the node's tasks)"
+            )
         await client.add(settings)
         namespec = f"{settings.group}:{settings.name}"
         initial = ProgramStatus(id=settings.id, namespec=namespec, state="STOPPED")
@@ -226,6 +245,7 @@ class Link:
                 extra = fields(url=client.url, plugin=self.plugin.version)
                 log.info("connected to supervisord", extra=extra)
             self._connected.set()
+            self._has_answered.set()
             self._backoff.reset()
             await self._changed.wait()
 

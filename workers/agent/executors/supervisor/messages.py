@@ -6,8 +6,6 @@ the older one. Field names must never change, and these rules apply:
 - Settings are sent only if they differ from the default. The agent rejects a task that needs a
   setting that `getPlugin` does not list.
 - Readers ignore unknown fields.
-- 0.1.0 agents reject unknown fields, so the `getInfo` and `changes` responses cannot be extended.
-  New information requires a new method, such as `getPlugin`.
 
 supervisord imports this module, so it must use only the standard library.
 """
@@ -15,7 +13,7 @@ supervisord imports this module, so it must use only the standard library.
 import functools
 import json
 from collections.abc import Mapping
-from dataclasses import MISSING, dataclass, field, fields, replace
+from dataclasses import MISSING, dataclass, field, fields
 from typing import Any, Final, NamedTuple, Self
 
 from swarmd.system.files.file_access import User
@@ -94,7 +92,7 @@ class ProgramSettings:
     limits: Limits = field(default_factory=Limits)
     umask: int = 0o022
     log_targets: list[LogTarget] = field(default_factory=list)
-    log_links: bool = False  # a target is behind a user's link, which older plugins cannot open
+    log_links: bool = False  # a target is behind a user's link
     exit_codes: list[int] = field(default_factory=lambda: [0])  # for event listeners
     nice: int | None = None
     capability_add: int = 0  # bit mask of ambient capabilities
@@ -114,7 +112,7 @@ class ProgramSettings:
     socket_stdin: bool = False  # pass the first socket as descriptor 0 instead of with LISTEN_FDS
 
     def to_dict(self) -> dict[str, Any]:
-        """Return the non-default fields, plus `limits`, which the 0.1.0 plugin requires."""
+        """Return the non-default fields, and `limits`."""
         message = _non_default_fields(self) | {"limits": _non_default_fields(self.limits)}
         if self.log_targets:
             message["log_targets"] = [_non_default_fields(target) for target in self.log_targets]
@@ -149,12 +147,11 @@ class ProgramStatus:
     ended: bool = False
     exit_code: int = 0  # 128 + the signal number if it was killed by a signal
     signal: int = 0
-    out_of_memory: bool | str = False  # "own" limit or "host"; True from a plugin of 0.1.0
+    out_of_memory: str = ""  # "own" limit or "host"
     failure: str = ""  # why it could not start
     started_at: float = 0.0
     ended_at: float = 0.0
     cgroups: list[str] = field(default_factory=list)  # paths of its cgroup.procs files
-    # Only `getChanges` returns the remaining fields.
     announced_pid: int = 0  # from MAINPID= in a notification; not verified
     survivors: list[int] = field(default_factory=list)  # after the main process exited by itself
     stop_problem: str = ""  # why the stop was not graceful
@@ -166,12 +163,7 @@ class ProgramStatus:
         return self.namespec.rpartition(".")[2]
 
     def to_dict(self) -> dict[str, Any]:
-        values = _fields(self).items()
-        return {name: value for name, value in values if value or name not in _ADDED_STATUS}
-
-    def without_added_fields(self) -> Self:
-        """Return the status in the form that every agent accepts."""
-        return replace(self, **{name: _defaults(ProgramStatus)[name] for name in _ADDED_STATUS})
+        return _fields(self)
 
     @classmethod
     def from_dict(cls, received: Mapping[str, Any]) -> Self:
@@ -216,22 +208,6 @@ class PluginInfo:
         return cls(received["version"], frozenset(received["settings"]))
 
 
-_ADDED_STATUS: Final = ("announced_pid", "survivors", "stop_problem", "watchdog_failure")
-_ADDED_SETTINGS: Final = frozenset(  # Settings introduced after 0.1.0.
-    {
-        "exit_codes",
-        *("sockets", "socket_access", "socket_stdin"),
-        *("stop_as_group", "umask", "nice", "capability_add", "capability_drop", "notify"),
-        *("notify_timeout", "runtime_directories", "runtime_directory_mode", "wait_for_children"),
-        *("log_targets", "path_rules", "sandbox", "stop_command", "watchdog"),
-        *("network_setup", "log_links"),
-    }
-)
-FIRST_PLUGIN: Final = PluginInfo(  # This version has no `getPlugin` method.
-    "0.1.0", PluginInfo.current("").settings - _ADDED_SETTINGS
-)
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Changes:
     """The programs that changed since a sequence number, or all of them if `whole` is set."""
@@ -240,8 +216,8 @@ class Changes:
     number: int
     whole: bool
     programs: list[ProgramStatus]
-    shortage: str = ""  # why no task can start; only `getChanges` returns it
-    sockets: list[HeldSocket] = field(default_factory=list)  # all of them; likewise
+    shortage: str = ""  # why no task can start
+    sockets: list[HeldSocket] = field(default_factory=list)  # all of them
 
     def to_json(self, **extensions: object) -> str:
         programs = [status.to_dict() for status in self.programs]

@@ -306,5 +306,3 @@ class Planner:
             raise GoneError(tasks.engine_lost_message(self._task.id))  # Never run twice.
         with contextlib.suppress(OSError):
             self._started_mark.parent.mkdir(PRIVATE_DIR, exist_ok=True)
-            if not self._link.creates_log_directories:
-                self._directory.mkdir(PRIVATE_DIR, exist_ok=True)

@@ -15,9 +15,9 @@ from itertools import islice
 from typing import Any, Final, NoReturn
 
 from swarmd.rpc.unix_http import UnixConnection
+from swarmd.system import versions
 from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
 from workers.agent.executors.supervisor.messages import (
-    FIRST_PLUGIN,
     Changes,
     HostInfo,
     PluginInfo,
@@ -42,6 +42,10 @@ class NoPluginError(TemporaryError):
     """supervisord is running but has no `swarmd` namespace."""
 
 
+class OutdatedPluginError(TemporaryError):
+    """supervisord has to restart, because its plugin is too old."""
+
+
 class ShuttingDownError(TemporaryError):
     """supervisord is shutting down or reloading."""
 
@@ -54,8 +58,6 @@ class SupervisorClient:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="supervisord")
         self._proxy = _proxy(url)
         self._is_closed = False
-        self.is_legacy = False
-        """Whether the plugin is older than 0.4.0. This is known after the first `changes`."""
         self._add = _Batch(partial(self._call_batch, "addTasks"))
         self._by_id = {
             method: _Batch(partial(self._call_batch, method))
@@ -67,26 +69,23 @@ class SupervisorClient:
         return HostInfo.from_json(await self.call("swarmd.getInfo"))
 
     async def plugin(self) -> PluginInfo:
-        """Return the plugin's version and settings, which may be older than the agent's."""
+        """Return the plugin's version and settings. Raise OutdatedPluginError or NoPluginError."""
         try:
-            return PluginInfo.from_json(await self.call("swarmd.getPlugin"))
+            plugin = PluginInfo.from_json(await self.call("swarmd.getPlugin"))
         except NoPluginError:
-            return FIRST_PLUGIN
+            await self.info()  # Only 0.1.0 lacks getPlugin. Its tasks must not be overlooked.
+            plugin = PluginInfo("0.1.0", frozenset())
+        if problem := versions.plugin_problem(plugin.version):
+            raise OutdatedPluginError(problem)
+        return plugin
 
     async def changes(self, boot: str, number: int, notify_path: str) -> Changes:
-        if not self.is_legacy:
-            try:
-                text = await self.call("swarmd.getChanges", boot, number, notify_path)
-            except NoPluginError:
-                self.is_legacy = True
-            else:
-                return Changes.from_json(text)
-        return Changes.from_json(await self.call("swarmd.changes", boot, number, notify_path))
+        return Changes.from_json(await self.call("swarmd.getChanges", boot, number, notify_path))
 
     async def is_shutting_down(self, boot: str) -> bool:
         """Return whether the given run of supervisord is shutting down or has been replaced."""
         try:
-            # Every plugin version refuses it during shutdown.
+            # The plugin refuses it during shutdown.
             await self._call_batch("startTasks", [])
         except ShuttingDownError:
             return True

@@ -82,12 +82,10 @@ class SandboxHost:
     def _find_obstacle(self) -> Obstacle | None:
         if self._link.info is not None and self._link.info.uid:
             return sandbox_support.NOT_ROOT
-        plugin = self._link.plugin
-        if obstacle := sandbox_support.plugin_obstacle(plugin.version, plugin.settings):
-            return obstacle
-        if not self._is_supported:
-            obstacle = sandbox_support.find_obstacle()
-            self._is_supported = obstacle is None
+        if self._is_supported:
+            return None
+        obstacle = sandbox_support.find_obstacle()
+        self._is_supported = obstacle is None
         return obstacle
 
 

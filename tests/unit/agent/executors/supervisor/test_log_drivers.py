@@ -24,15 +24,12 @@ from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import PathCalls, TaskCalls
 from workers.agent.executors.supervisor import log_targets
 from workers.agent.executors.supervisor.messages import (
-    FIRST_PLUGIN,
     LogTarget,
-    PluginInfo,
     ProgramSettings,
 )
 from workers.agent.executors.supervisor.plugin import log_file, log_socket
 from workers.agent.executors.supervisor.plugin.log_forwarder import LogForwarder
 from workers.agent.executors.supervisor.plugin.log_socket import split_line
-from workers.agent.executors.supervisor.plugin_compat import adapt_settings
 
 NODE = api.Node(description=api.NodeDescription(hostname="node1"))
 SETTINGS = ProgramSettings(
@@ -150,11 +147,9 @@ def test_invalid_options_are_rejected(name: str, options: dict[str, str], messag
         host_tasks.check_spec(spec, ())
 
 
-def test_targets_reach_only_a_plugin_that_supports_them(tmp_path: Path):
+def test_targets_round_trip(tmp_path: Path):
     settings = replace(SETTINGS, log_targets=resolve("file", {"path": tmp_path / "a"}))
     assert settings == ProgramSettings.from_dict(settings.to_dict())
-    with pytest.raises(RejectedError, match=r"log_targets: not supported.*swarmd stop --tasks"):
-        adapt_settings(settings, FIRST_PLUGIN)
 
 
 def test_tasks_share_and_rotate_a_file(plugin: Plugin, tmp_path: Path):
@@ -336,13 +331,6 @@ def test_release_link_is_resolved_with_the_users_groups(public: Path, linked):
     (public / "releases").chmod(0o750)
     check(linked, unsafe="Permission denied")
     assert check(replace(linked, groups=[77])).log_links
-
-
-@requires_root
-def test_release_link_is_rejected_with_an_older_plugin(linked):
-    older = PluginInfo("0.5.0", PluginInfo.current("").settings - {"log_links"})
-    with pytest.raises(RejectedError, match="swarmd stop --tasks"):
-        adapt_settings(check(linked), older)
 
 
 def test_hard_link_and_link_loop_are_refused(tmp_path: Path):

@@ -5,10 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from tests.support.versions.legacy_plugin import KNOWN
 from tests.unit.agent.executors.supervisor.settings import SETTINGS
 from workers.agent.executors.supervisor.messages import (
-    FIRST_PLUGIN,
     Changes,
     HostInfo,
     PluginInfo,
@@ -28,27 +26,10 @@ def test_missing_required_setting_raises() -> None:
         ProgramSettings.from_dict({"id": "t1", "limits": {}})
 
 
-def test_default_settings_are_compatible_with_the_first_plugin() -> None:
-    assert KNOWN == FIRST_PLUGIN.settings
-    assert SETTINGS.to_dict().keys() <= KNOWN
-    assert "limits" in SETTINGS.to_dict()  # Required by the 0.1.0 plugin.
-
-
 def test_unsupported_fields_are_detected() -> None:
-    older = FIRST_PLUGIN.settings - {"mounts"}
+    older = PluginInfo.current("").settings - {"mounts"}
     assert [] == SETTINGS.unsupported_fields(older)
     assert ["mounts"] == replace(SETTINGS, mounts=[("/a", "/b", False)]).unsupported_fields(older)
-
-
-def test_responses_are_compatible_with_the_first_agent() -> None:
-    host = HostInfo(version="4", pid=1, uid=0, boot="b", unavailable={})
-    changes = Changes(boot="b", number=7, whole=True, programs=[STATUS])
-    assert {"version", "pid", "uid", "boot", "unavailable"} == host.to_dict().keys()
-    assert {"boot", "number", "whole", "programs"} == json.loads(changes.to_json()).keys()
-    assert " ".join(STATUS.to_dict()) == (
-        "id namespec state pid started ended exit_code signal out_of_memory failure started_at"
-        " ended_at cgroups"
-    )
 
 
 def test_unknown_fields_are_ignored() -> None:

@@ -23,7 +23,6 @@ from supervisor.xmlrpc import Faults, RPCError
 import swarmd
 from workers.agent.executors.supervisor.leftovers import instance_id
 from workers.agent.executors.supervisor.messages import (
-    Changes,
     HeldSocket,
     PluginInfo,
     ProgramSettings,
@@ -134,32 +133,19 @@ class SwarmdInterface:
         self._tasks.spare(task_id, pids, seconds, from_stop=from_stop)
         return True
 
-    def changes(self, boot: str, number: int, notify_path: str) -> str:
+    def getChanges(self, boot: str, number: int, notify_path: str) -> str:
         """Return the changes since the previous call, and subscribe to the next change.
+
+        The response also has the held sockets, and the reason if no task can start.
 
         @param string boot        From the previous response; on a mismatch, all tasks are returned
         @param int number         The sequence number from the previous response
         @param string notify_path The datagram socket to notify, or an empty string
         @return string result     JSON
         """
-        changes = self._changes(boot, number, notify_path)
-        # Only agents before 0.4.0 call this. They would run health checks and commands outside a
-        # sandbox, unless joining the task's cgroup fails.
-        for status in changes.programs:
-            if self._tasks.processes[status.id].settings.path_rules:
-                status.cgroups[:] = ["/dev/null/a command in a confined task needs swarmd 0.4.0"]
-        changes.programs[:] = [status.without_added_fields() for status in changes.programs]
-        return changes.to_json()
-
-    def getChanges(self, boot: str, number: int, notify_path: str) -> str:
-        """Like `changes`, but also return the held sockets, and the reason if no task can start.
-
-        @param string boot        As for `changes`
-        @param int number         As for `changes`
-        @param string notify_path As for `changes`
-        @return string result     JSON
-        """
-        changes = self._changes(boot, number, notify_path)
+        if notify_path:
+            self._tasks.notifier.subscribe(notify_path)
+        changes = self._tasks.changes(boot, number)
         return changes.to_json(shortage=self._tasks.shortage, sockets=self._tasks.listeners.held())
 
     def closeSockets(self, sockets: str) -> bool:
@@ -202,11 +188,6 @@ class SwarmdInterface:
             return False
         self._supervisord.options.mood = SupervisorStates.SHUTDOWN
         return True
-
-    def _changes(self, boot: str, number: int, notify_path: str) -> Changes:
-        if notify_path:
-            self._tasks.notifier.subscribe(notify_path)
-        return self._tasks.changes(boot, number)
 
     def _add(self, fields: dict[str, Any]) -> None:
         self._tasks.add(ProgramSettings.from_dict(fields))
