@@ -14,6 +14,10 @@ else
   # shellcheck disable=SC2034 # the scripts that source this file use it
   machine=$(uname -m)
   version=$(sed -n 's/^__version__ = "\(.*\)"/\1/p' swarmd/__init__.py)
+  # shellcheck disable=SC2034
+  oldest_live=$(sed -n 's/^OLDEST_LIVE: Final = "\(.*\)"/\1/p' swarmd/system/versions.py)
+  # shellcheck disable=SC2034
+  oldest_plugin=$(sed -n 's/^OLDEST_PLUGIN: Final = "\(.*\)"/\1/p' swarmd/system/versions.py)
   python_versions=$(sed -n 's/.*Python :: \(3\.[0-9]*\)".*/\1/p' pyproject.toml | sort -rV | xargs) # newest first
 fi
 

@@ -3,6 +3,7 @@
 # Each release has its own directory, because a running node imports modules and starts processes from it.
 umask 022 # readable by all users and writable only by root, regardless of the caller's umask
 . deploy/python.sh
+. deploy/upgrade_check.sh
 
 : "${root?must be set to a staging directory, or be empty}"
 opt=$root/opt/swarmd
@@ -54,8 +55,7 @@ settings_of() {
 # has_settings_of LINK: succeed if this host's supervisord.conf is the one that a release ships.
 has_settings_of() { [ "$(cat "$etc/supervisord.conf")" = "$(settings_of "$opt/$1")" ]; }
 
-# Convert an installation without release directories into the release "first". Its node may still be running and
-# using the old paths, so the interpreter and packages stay in place and only the commands move.
+# Stored data: convert an installation of 0.1.0, which has no release directories, into the release "first".
 keep_first_release() {
   [ -e "$opt/pyvenv.cfg" ] && [ ! -e "$opt/releases/first" ] || return 0
   mkdir -p "$opt/releases/first/bin"

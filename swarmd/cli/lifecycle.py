@@ -32,6 +32,7 @@ from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir, supervisord_socket
 from swarmd.state.supervisord_files import relocated_conf
 from swarmd.supervision.exits import last_error
+from swarmd.system import versions
 from swarmd.system.processes.process_exits import has_exited
 
 _POLL_SECONDS: Final = 0.05
@@ -230,38 +231,13 @@ def stop_node(state_dir: StateDir, deadline: float, *, with_tasks: bool = False)
         pid = 0
     info = supervisord.program() if supervisord.is_responding() else None
     if info and info["statename"] in ("RUNNING", "STARTING", "BACKOFF"):
-        if pid and _would_stop_unit(report, state_dir):
-            _kill_parent(supervisord, pid)
-        else:
-            supervisord.stop_program()
+        supervisord.stop_program()
     elif not report.alive:
         return False
     elif pid and not report.stopping:  # a second SIGTERM would kill it
         os.kill(pid, signal.SIGTERM)
     _wait(lambda: _has_stopped(supervisord, state_dir), deadline, "swarmd has not stopped")
     return True
-
-
-def _would_stop_unit(report: NodeReport, state_dir: StateDir) -> bool:
-    """Return whether the node sends STOPPING=1 on SIGTERM and systemd might accept it."""
-    if not report.facts.get("version", "").startswith(("0.1.", "0.2.")):
-        return False
-    unit = find_unit(state_dir)
-    if unit and unit.notify_access != "all":
-        return False
-    try:
-        return b"\0NOTIFY_SOCKET=" in b"\0" + Path(f"/proc/{report.pid}/environ").read_bytes()
-    except OSError:
-        return unit is not None
-
-
-def _kill_parent(supervisord: sv.Supervisord, pid: int) -> None:
-    """Stop the node without running its SIGTERM handler. Its subprocesses still exit cleanly."""
-    os.kill(pid, signal.SIGSTOP)
-    try:
-        supervisord.stop_program()  # otherwise supervisord would restart it
-    finally:
-        os.kill(pid, signal.SIGKILL)
 
 
 def _has_stopped(supervisord: sv.Supervisord, state_dir: StateDir) -> bool:
@@ -290,6 +266,9 @@ def stop_tasks(state_dir: StateDir, deadline: float) -> None:
     _save_exits(state_dir, deadline)
     for supervisord in sv.supervisords(state_dir):
         if supervisord.task_ids is not None:
+            problem = versions.plugin_problem(supervisord.plugin_version())
+            if problem and supervisord.tasks():
+                raise UnavailableError(f"cannot stop the tasks: {problem}")
             continue
         try:
             _call_with_deadline(

@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from swarmd.cli import upgrade_check
 from swarmd.cli.join_settings import with_join_settings
 from swarmd.cli.last_options import STATE_DIR, flags, last_options
 from swarmd.cli.node_report import is_locked
@@ -46,6 +47,7 @@ def run_in_foreground(ctx: click.Context) -> None:
     from swarmd.node import run_node  # noqa: PLC0415
 
     state_dir = StateDir(ctx.params["state_dir"])
+    upgrade_check.check_node(state_dir)
     if saved := not_overridden(ctx, last_options(state_dir)):
         # Parse again, because a saved option can select the file or change another default.
         os.environ.update(saved | {STATE_DIR: str(state_dir.root)})

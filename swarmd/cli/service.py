@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from swarmd.cli import lifecycle, preflight, unsupervised
+from swarmd.cli import lifecycle, preflight, unsupervised, upgrade_check
 from swarmd.cli import supervisord as sv
 from swarmd.cli.join_settings import VARIABLES, JoinSettings
 from swarmd.cli.last_options import flags, last_options, options_before
@@ -52,6 +52,7 @@ def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values:
         check_already_joined(config, explicit=join is not None)
     elif is_explicit(ctx, "availability") and not config.join_addr:
         warn("--availability has no effect without --join-addr: use `swarmctl node drain`")
+    upgrade_check.check_node(state_dir)
     if report.alive:
         _require_same_options(config, report, explicit, forget=forget_options)
     if report.ready:
@@ -63,6 +64,7 @@ def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values:
         if report.alive:
             lifecycle.wait_ready(None, state_dir, timeout, begin=time.monotonic())
             return
+        upgrade_check.check_plugins(state_dir)
         previous = {} if forget_options else preflight.saved_options(state_dir)
         if kept := previous.keys() - explicit.keys():
             click.echo(f"using saved options: {flags(kept)}", err=True)
@@ -169,6 +171,8 @@ def restart(config: Path | None, state_dir: Path, timeout: float) -> None:
         has_node = locations.has_been_started(str(state_dir)) or find_unit(directory)
         if not supervisord.is_responding() and (report.alive or not has_node):
             raise click.ClickException(_restart_error(report, directory))
+        upgrade_check.check_node(directory)
+        upgrade_check.check_plugins(directory)
         saved = preflight.saved_options(directory)
         if preflight.uses_saved_options(directory):
             _warn_about_other_config(config, preflight.parse_options(directory, saved))

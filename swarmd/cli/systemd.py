@@ -27,7 +27,7 @@ _OBSTACLES: Final = (
     "RestrictNamespaces",
 )
 OBSTACLE_FIX: Final = f"remove those settings and reboot, or run the node under {UNIT}"
-_PROPERTIES: Final = "ActiveState,UnitFileState,MainPID,NotifyAccess,StatusText,ExecStart"
+_PROPERTIES: Final = "ActiveState,UnitFileState,MainPID,StatusText,ExecStart"
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +65,6 @@ class Unit:
     active_state: str
     enabled: bool
     main_pid: int
-    notify_access: str
     status_text: str
     is_personal: bool = False
     """Whether it is a user unit, which cannot adopt a supervisord that is already running."""
@@ -106,7 +105,6 @@ def _describe(properties: dict[str, str], conf: Path, *, is_personal: bool) -> U
         active_state=properties.get("ActiveState", ""),
         enabled=properties.get("UnitFileState") == "enabled",
         main_pid=int(properties.get("MainPID", 0)),
-        notify_access=properties.get("NotifyAccess", ""),
         status_text=properties.get("StatusText", ""),
         is_personal=is_personal,
     )

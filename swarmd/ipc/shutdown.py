@@ -13,7 +13,7 @@ def request_shutdown(pid: int) -> bool:
     """Signal a node's parent process to stop its tasks and then exit.
 
     Return False, and send nothing, if the process has exited or has no handler for the signal
-    (before 0.3.0, or early in its startup). The caller must then stop the node before the tasks.
+    yet. The caller must then stop the node before the tasks.
     """
     try:
         status = Path(f"/proc/{pid}/status").read_bytes()

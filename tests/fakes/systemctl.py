@@ -37,7 +37,6 @@ class Unit:
         sys.stdout.write(
             f"ActiveState={'active' if self.main_pid else 'inactive'}\n"
             f"MainPID={self.main_pid}\nUnitFileState=enabled\n"
-            f"NotifyAccess={self.settings['NotifyAccess']}\n"
             f"SystemState={read(self.root / 'system-state') or 'running'}\n"
             f"StatusText={self.notified('STATUS')}\n"
             f"ExecStart={{ argv[]={self.settings['ExecStart']} ; ignore_errors=no }}\n"

@@ -10,9 +10,7 @@ from tests.support.consistency.quorum import join_environment, skip_reason
 from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
 from tests.support.versions.releases import (
-    FIRST_RELEASE,
     LAST_RELEASE,
-    RELEASES,
     UpgradableNode,
     check_out,
     install_release,
@@ -20,7 +18,6 @@ from tests.support.versions.releases import (
 )
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
-NAMES = {commit: version for version, commit in RELEASES.items()} | {LAST_RELEASE: "last"}
 
 
 @pytest.fixture
@@ -34,9 +31,8 @@ def scale(node: UpgradableNode, service: str, replicas: int) -> None:
     assert 0 == result.returncode, result.stdout + result.stderr
 
 
-@pytest.mark.parametrize("commit", RELEASES.values(), ids=NAMES.get)
-def test_upgrade_and_rollback_keep_tasks(node: UpgradableNode, commit: str) -> None:
-    source = check_out(commit, node.root / "released")
+def test_upgrade_and_rollback_keep_tasks(node: UpgradableNode) -> None:
+    source = check_out(LAST_RELEASE, node.root / "released")
     old_release, new_release = (
         install_release(source, node.root / "before"),
         install_release(ROOT, node.root / "now"),
@@ -64,9 +60,8 @@ def test_upgrade_and_rollback_keep_tasks(node: UpgradableNode, commit: str) -> N
 
 
 @pytest.mark.skipif(bool(skip_reason()), reason=skip_reason() or "")
-@pytest.mark.parametrize("commit", [FIRST_RELEASE, LAST_RELEASE], ids=NAMES.get)
-def test_mixed_version_managers_form_a_quorum(node: UpgradableNode, commit: str) -> None:
-    source = check_out(commit, node.root / "released")
+def test_mixed_version_managers_form_a_quorum(node: UpgradableNode) -> None:
+    source = check_out(LAST_RELEASE, node.root / "released")
     old_release, new_release = (
         install_release(source, node.root / "before"),
         install_release(ROOT, node.root / "now"),

@@ -1,6 +1,7 @@
 """deploy/install in a DESTDIR, with the package downloads left out. See also tests/packages."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -8,10 +9,17 @@ import sys
 import pytest
 
 from tests.support.paths import ROOT
+from tests.support.versions.releases import (
+    RELEASES,
+    UpgradableNode,
+    check_out,
+    install_release,
+    switch_release,
+)
 
 WITHOUT_DOWNLOADS = """
 make_venv() { mkdir -p "$1/bin" && ln -s /bin/true "$1/bin/python" && echo "$@" >"$1/pyvenv.cfg"; }
-install_locked() { install -Dt "$1/lib/python3/site-packages/swarmd" supervisord.conf swarmd/*; }
+install_locked() { install -Dt "$1/lib/python3/site-packages/swarmd" supervisord.conf swarmd/*.py; }
 """
 
 
@@ -23,6 +31,8 @@ def install(tmp_path):
         shutil.copy(ROOT / name, clone)
     for name in ("docs", "swarmd"):
         (clone / name).mkdir()
+    (clone / "swarmd/system").mkdir()
+    shutil.copy(ROOT / "swarmd/system/versions.py", clone / "swarmd/system")
     with (clone / "deploy/python.sh").open("a") as script:
         script.write(WITHOUT_DOWNLOADS)
 
@@ -60,6 +70,63 @@ def test_upgrade_removes_the_stored_prefix_of_the_command(install, tmp_path, loc
     conf.write_text(plain.replace("command=", "command=/opt/swarmd/latest/bin/swarmd unit exec "))
     install()
     assert plain == conf.read_text()
+
+
+def test_back_is_refused_beyond_the_previous_version(install, tmp_path, capfd):
+    install(version="0.7.0")
+    install()
+    before = list_files(tmp_path)
+    with pytest.raises(subprocess.CalledProcessError):
+        install("--back")
+    assert "back to swarmd 0.7.0: 0.9.0 can only go back to 0.8.0" in capfd.readouterr().err
+    assert before == list_files(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("started", "running", "refusal"),
+    [
+        ("0.7.0", "0.7.0", r"swarmd 0.7.0 or its programs are running(?s:.*)first install 0.8.0"),
+        ("0.5.0", "0.8.0", r"supervisord \(pid \d+\) still runs the plugin of swarmd 0.5.0"),
+        ("0.6.0", "0.8.0", ""),
+    ],
+    ids=["old-node", "old-plugin", "supported"],
+)
+def test_live_upgrade_depends_on_the_running_releases(
+    install, tmp_path, capfd, *, started, running, refusal
+):
+    def install_real(version):
+        install(version=version)
+        directory = (tmp_path / "opt/swarmd/current").resolve()
+        (directory / "bin/python").unlink()
+        shutil.rmtree(directory / "lib")
+        return install_release(check_out(RELEASES[version], node.root / version), directory)
+
+    def check_refusal():
+        before = list_files(tmp_path)
+        with pytest.raises(subprocess.CalledProcessError):
+            install()
+        assert re.search(refusal, capfd.readouterr().err)
+        assert before == list_files(tmp_path)
+
+    with UpgradableNode() as node:
+        releases = {version: install_real(version) for version in sorted({started, running})}
+        node.use(releases[started])
+        node.start()
+        node.wait_running(node.create_service("sleep", "10000"), 1)
+        if running != started:
+            switch_release(node, releases[running])
+        if refusal:
+            check_refusal()
+            node.swarmd("stop").check_returncode()  # The program keeps running.
+            check_refusal()
+            node.swarmd("stop", "--tasks").check_returncode()
+        install()
+    assert (tmp_path / "opt/swarmd/current").resolve().name.startswith("0.9.0")
+
+
+def list_files(root):
+    paths = (path for name in ("opt", "etc") for path in (root / name).rglob("*"))
+    return {path: path.lstat().st_mtime_ns for path in paths}
 
 
 def test_third_installation_deletes_the_oldest_release(install, tmp_path):

@@ -26,7 +26,7 @@ RELEASES: Final = {
     "0.7.0": "9874b50c",
     "0.8.0": "7716d1ef",
 }
-FIRST_RELEASE, *_, LAST_RELEASE = RELEASES.values()
+*_, LAST_RELEASE = RELEASES.values()
 _COMMANDS: Final = {
     "swarmd": "swarmd.__main__",
     "swarmctl": "swarmd.ctl.__main__",
