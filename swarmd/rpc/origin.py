@@ -9,7 +9,6 @@ from typing import Any, Final
 from google.protobuf.message import DecodeError
 
 from swarmd import api
-from swarmd.rpc.local_socket import invoking_user
 
 _KEY: Final = "swarmd-origin-bin"
 _MAX_BYTES: Final = 512
@@ -27,11 +26,6 @@ def encode(
         author=author, client=client, deploys_stack=deploys_stack, batch=batch
     )
     return _KEY, origin.SerializeToString()
-
-
-def of_command(client: str, *, deploys_stack: bool, batch: str = "") -> tuple[str, bytes]:
-    """Return the metadata entry of a command, whose author is the user who ran it or sudo."""
-    return encode(invoking_user(), client, deploys_stack=deploys_stack, batch=batch)
 
 
 def decode(metadata: Iterable[tuple[str, Any]]) -> api.Service.Origin:

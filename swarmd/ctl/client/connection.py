@@ -19,6 +19,7 @@ from swarmd.ctl.settings import Settings, current_settings
 from swarmd.errors import NotFoundError, SwarmError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.rpc.lists import call_with_retry, get_status_name
+from swarmd.rpc.local_socket import invoking_user
 
 TYPE_CHECKING = False  # gRPC is imported on connection, which many commands never need
 if TYPE_CHECKING:
@@ -112,8 +113,6 @@ class Control:
         self.settings = settings
         self.channel = channel
         self._token = os.urandom(8).hex()
-        self.deploys_stack = False
-        """Whether all changes made through this connection form one revision of a stack."""
         self.batch = ""
         """If set, the operations with this value form one revision of a stack."""
 
@@ -130,7 +129,7 @@ class Control:
     def _get_origin(self) -> tuple[str, bytes]:
         from swarmd.rpc import origin  # noqa: PLC0415 - deferred for startup time
 
-        return origin.of_command(self._token, deploys_stack=self.deploys_stack, batch=self.batch)
+        return origin.encode(invoking_user(), self._token, batch=self.batch)
 
     def __getattr__(self, name: str) -> Any:
         if name not in STUBS:

@@ -32,7 +32,6 @@ from swarmd.ctl.client.references import (
     set_network,
 )
 from swarmd.ctl.client.resolve import list_all, resolve
-from swarmd.ctl.client.updating import update_service
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.commands.service import host_hints
@@ -55,6 +54,7 @@ from swarmd.ctl.rollout.urls import show_urls
 from swarmd.ctl.stacks import local_images
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc import rollbacks
+from swarmd.rpc.updates import update_object
 
 
 @click.command(
@@ -310,7 +310,8 @@ async def _unmatched_removals(
 
 
 async def _update(control: Control, service: api.Service, spec: api.ServiceSpec) -> api.Service:
-    response = await update_service(control, service, api.UpdateServiceRequest(spec=spec))
+    request = api.UpdateServiceRequest(spec=spec)
+    updated: api.Service = (await update_object(control.call, service, request)).service
     _print_warnings(replica_data.change_warnings(service.spec, spec))
     new, old = (
         (version.endpoint, version.task.placement, version.annotations.labels.get(labels.LISTEN))
@@ -318,8 +319,8 @@ async def _update(control: Control, service: api.Service, spec: api.ServiceSpec)
     )
     if new != old:
         with optional():
-            await warn_about_placement_and_ports(control, response.service.spec)
-    return response.service
+            await warn_about_placement_and_ports(control, updated.spec)
+    return updated
 
 
 @click.command(

@@ -10,7 +10,6 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.replicas import require_started
 from swarmd.ctl.client.resolve import resolve
-from swarmd.ctl.client.updating import update_service
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.commands.service.flags.definitions import wait_options
 from swarmd.ctl.commands.service.waiting import wait_for
@@ -18,6 +17,7 @@ from swarmd.ctl.completion import complete_names
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.service_changes import Change
 from swarmd.errors import FailedPreconditionError
+from swarmd.rpc.updates import update_object
 
 
 @click.command(
@@ -45,7 +45,7 @@ async def run(
     spec.task.force_update += 1
     if schedule is not None and services.is_replicated(service):
         spec.replicated.replicas = schedule.replicas
-    response = await update_service(control, service, api.UpdateServiceRequest(spec=spec))
+    response = await update_object(control.call, service, api.UpdateServiceRequest(spec=spec))
     if detach:
         click.echo(service.id)
     kind = Deployment.RESTART_SERVICE if runs.has_schedule(service) else Deployment.UPDATE
