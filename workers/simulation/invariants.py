@@ -116,7 +116,6 @@ _RUN_TRANSITIONS: Final = {
     (_State.UPDATING, _State.PAUSED),
 }
 _IN_PROGRESS: Final = frozenset({_State.UPDATING, _State.ROLLBACK_STARTED})
-_ORPHANED: Final = api.TaskState.ORPHANED
 Violations = Iterator[tuple[str, str]]
 
 

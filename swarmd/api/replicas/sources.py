@@ -1,37 +1,13 @@
-"""Collect the facts of services from lists of objects, for readers that have no store."""
+"""Collect the facts of services from a node's own tasks, for readers that have no store."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 
 from swarmd import api
 from swarmd.api import tasks, times
 from swarmd.api.lifecycle import dependencies
-from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.replicas.releases import release_of
 from swarmd.api.replicas.slots import Facts
-
-
-def of_cluster(
-    members: Iterable[api.Service],
-    all_tasks: Iterable[api.Task],
-    nodes: Mapping[str, api.Node],
-    breakers: Mapping[str, Breaker],
-    now: float,
-) -> Iterator[Facts]:
-    """Yield the facts of each service. Only dependencies among the `members` count."""
-    by_name = {service.spec.annotations.name: service for service in members}
-    grouped = by_service(all_tasks)
-    for service in by_name.values():
-        unmet = {
-            name: condition
-            for name, condition in dependencies.read(service.spec).items()
-            if (other := by_name.get(name))
-            and not dependencies.is_met(condition, other, grouped[other.id])
-        }
-        wait = dependencies.describe_unmet(unmet)
-        yield Facts(
-            service, grouped[service.id], nodes, now, breaker=breakers.get(service.id), wait=wait
-        )
 
 
 def of_node(assigned: Iterable[api.Task], now: float) -> Iterator[Facts]:

@@ -17,7 +17,6 @@ from swarmd.api.settings.option_types import NAMED_DATA, REPLICA_NAME
 from swarmd.api.task_labels import TaskLabel
 from swarmd.errors import InvalidArgumentError
 
-KIND: Final = "data"
 OPERATION: Final = "data"
 MAX_PER_NODE: Final = 10_000
 BEFORE_SWITCH: Final = (DataMove.CHECKING, DataMove.STOPPING, DataMove.COPYING)

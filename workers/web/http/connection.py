@@ -10,7 +10,6 @@ from urllib.parse import parse_qsl
 
 import h11
 
-from swarmd.common import logs
 from swarmd.common.concurrency import first_of, time_limit
 from workers.common.budgets import OverBudgetError
 from workers.web.http.callers import Caller
@@ -25,7 +24,6 @@ from workers.web.http.messages import (
     error_response,
 )
 
-log = logs.get_logger(__name__)
 CHUNK: Final = 1 << 16
 MAX_HEAD_BYTES: Final = 1 << 20  # allows for filters with hundreds of IDs, and registry tokens
 _FIRST_READ_BYTES: Final = 4096

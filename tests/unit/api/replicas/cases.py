@@ -5,9 +5,10 @@ from dataclasses import dataclass, field
 from swarmd import api
 from swarmd.api import labels, tasks, times
 from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import stopping
+from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.replicas import sources
+from swarmd.api.replicas.slots import Facts
 from swarmd.api.replicas.summary import Summary
 from swarmd.api.supervisor_programs import LABEL, Identity
 from tests.support.objects import builders
@@ -154,11 +155,17 @@ class Case:
         self.breakers = {breaker.id: breaker} if self.is_held else {}
 
     def summarize(self):
-        return Summary(
-            next(
-                sources.of_cluster(self.services, self.tasks, {"a": self.node}, self.breakers, NOW)
-            )
-        )
+        service, grouped = self.services[0], sources.by_service(self.tasks)
+        others = {other.spec.annotations.name: other for other in self.services}
+        unmet = {
+            name: condition
+            for name, condition in dependencies.read(service.spec).items()
+            if (other := others.get(name))
+            and not dependencies.is_met(condition, other, grouped[other.id])
+        }
+        breaker, wait = self.breakers.get(service.id), dependencies.describe_unmet(unmet)
+        nodes = {"a": self.node}
+        return Summary(Facts(service, grouped[service.id], nodes, NOW, breaker=breaker, wait=wait))
 
 
 def well(service, history, answer="running"):

@@ -12,7 +12,6 @@ from swarmd.api.protos import artifacts_pb2 as pb
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactsServicer
 from swarmd.api.releases import artifact_sources, artifacts
 from swarmd.common.clock import Clock
-from swarmd.common.logs import get_logger
 from swarmd.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError, SwarmError
 from swarmd.features.artifacts import formats, limits
 from swarmd.rpc.authorize import get_caller
@@ -24,7 +23,6 @@ from workers.manager.features.artifacts.retention import find_uploads
 from workers.manager.features.artifacts.survey import Survey
 from workers.manager.features.artifacts.uploads import Uploads
 
-log = get_logger(__name__)
 _PROGRESS_SECONDS: Final = 0.5
 
 
