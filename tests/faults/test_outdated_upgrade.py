@@ -2,6 +2,7 @@
 
 import pytest
 
+from swarmd import __version__
 from swarmd.cli.supervisord import supervisords
 from swarmd.errors import ExitStatus
 from swarmd.state.state_dir import StateDir
@@ -73,6 +74,24 @@ def test_upgrade_works_only_after_the_programs_have_stopped(node, version):
         check_refusal(command)
     stop_and_start(node, tasks)
     assert node.runs(new)
+
+
+def test_roll_refuses_a_cluster_with_an_outdated_worker(node):
+    node.use(install(node, OLDEST_LIVE))
+    node.start()
+    with UpgradableNode("--hostname=behind") as worker:
+        worker.use(install(worker, "0.7.0"))
+        token = node.ctl("cluster", "join-token", "-q", "worker").stdout.strip()
+        worker.environment |= {"SWARMD_JOIN_ADDR": node.remote, "SWARMD_JOIN_TOKEN": token}
+        worker.start()
+        node.use(install_release(ROOT, node.root / "new"))
+        for version, reason in {
+            __version__: "behind runs a swarmd before 0.8.0: roll to 0.8.0 first",
+            "0.7.0": "swarmd 0.7.0 is too old",
+        }.items():
+            result = node.ctl("node", "roll", "--", f"echo swarmd={version}")
+            assert (result.returncode, result.stdout) == (1, "")
+            assert reason in " ".join(result.stderr.split())
 
 
 @pytest.mark.parametrize("plugin", ["0.1.0", "0.5.0"])

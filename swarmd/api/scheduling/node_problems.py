@@ -95,11 +95,15 @@ def summaries(node: api.Node) -> list[str]:
     lines = [f"{kind}: {message}" for kind, message in of(node).items()]
     if nodes.is_rebooting(node):
         lines.append("rebooting: its roll has not finished")
-    return lines + [
-        f"restart pending: supervisord runs the plugin of swarmd {clean(plugin.name)}"
-        for plugin in node.description.engine.plugins
-        if plugin.type == PENDING_RESTART and not nodes.is_down(node)
-    ]
+    if (version := plugin_version(node)) and not nodes.is_down(node):
+        lines.append(f"restart pending: supervisord runs the plugin of swarmd {version}")
+    return lines
+
+
+def plugin_version(node: api.Node) -> str:
+    """Return the version of supervisord's plugin if it differs from the node's, or ""."""
+    plugins = node.description.engine.plugins
+    return next((clean(plugin.name) for plugin in plugins if plugin.type == PENDING_RESTART), "")
 
 
 def is_degraded(node: api.Node) -> bool:

@@ -9,7 +9,7 @@ from swarmd.api import nodes
 from swarmd.api.protos.data_pb2 import ListDataRequest
 from swarmd.api.protos.deployments_pb2 import ListDeploymentsRequest
 from swarmd.api.releases import deployments
-from swarmd.api.scheduling import pairs
+from swarmd.api.scheduling import node_problems, pairs
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name
 from swarmd.ctl.servers.logins import NodeHost
@@ -17,7 +17,7 @@ from swarmd.ctl.servers.roll.job import Job
 from swarmd.security import unlock_key
 from swarmd.state import locations
 from swarmd.system.processes.boot_ids import kernel_boot_id
-from swarmd.system.versions import is_older
+from swarmd.system.versions import OLDEST_LIVE, OLDEST_PLUGIN, is_older
 
 _MIN_SAFE_MANAGERS: Final = 3
 
@@ -33,6 +33,33 @@ def describe_quorum_loss(members: Iterable[api.Node]) -> str:
     )
 
 
+def find_version_gaps(members: Iterable[api.Node], version: str) -> Iterator[str]:
+    """Yield what is too old to run beside the version that a roll installs, which may be unknown.
+
+    A cluster spans only two versions, so this concerns every node, not only those that remain.
+    """
+    if is_older(version, OLDEST_LIVE):
+        yield _describe_too_old(version)
+    elif not version or is_older(OLDEST_LIVE, version):  # Any command may upgrade swarmd.
+        for node in members:
+            name, plugin = display_name(node), node_problems.plugin_version(node)
+            if nodes.is_outdated(node):
+                yield (
+                    f"{name} runs a swarmd before {OLDEST_LIVE}: roll to {OLDEST_LIVE} first, or"
+                    " run `swarmd stop --tasks` there, upgrade it and run `swarmd start`"
+                )
+            elif version and is_older(plugin, OLDEST_PLUGIN):
+                yield (
+                    f"{name} runs the plugin of swarmd {plugin}, but {version} needs"
+                    f" {OLDEST_PLUGIN}: first run `swarmctl node roll --reboot`, or"
+                    " `swarmd stop --tasks` and `swarmd start` there"
+                )
+
+
+def _describe_too_old(version: str) -> str:
+    return f"swarmd {version} is too old: install {OLDEST_LIVE} or later"
+
+
 async def find_obstacles(
     control: Control, job: Job, targets: Sequence[tuple[api.Node, NodeHost]]
 ) -> list[str]:
@@ -40,6 +67,8 @@ async def find_obstacles(
     found = list[str]()
     key = (await control.ca.GetUnlockKey(api.GetUnlockKeyRequest())).unlock_key
     for node, server in targets:
+        if not job.version and is_older(server.installed, OLDEST_LIVE):
+            found.append(f"{display_name(node)}: {_describe_too_old(server.installed)}")
         if job.reboot:
             found += _reboot_obstacles(node, server)
         if key and nodes.is_manager(node) and not await _has_unlock_key(server, key):

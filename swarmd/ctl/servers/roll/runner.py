@@ -42,6 +42,9 @@ _RESUME: Final = "Run the same command again to resume."
 
 async def roll(control: Control, job: Job, *, dry_run: bool) -> None:
     """Print the plan and carry it out, or raise SwarmError at the first failure."""
+    members = await list_all(control, "node")
+    if gaps := list(checks.find_version_gaps(members, job.version)):
+        raise FailedPreconditionError(listed("cannot start the roll", gaps))
     stored = await Stored.read(control)
     if stored and not dry_run:
         await require_unlocked(control, stored, CHALLENGE_SECONDS)
@@ -51,7 +54,7 @@ async def roll(control: Control, job: Job, *, dry_run: bool) -> None:
     else:
         if stored and stored.position.digest != RETIREMENT:
             click.echo("Starting over: the unfinished roll has other arguments or is a day old.")
-        faults = await health.read_faults(control, await list_all(control, "node"))
+        faults = await health.read_faults(control, members)
         position = Position(job.digest, degraded=sorted(faults))
     runner = _Runner(control, job, Lock(control, position, stored))
     await runner.prepare(dry_run=dry_run)

@@ -6,6 +6,7 @@ from swarmd import api
 from swarmd.api.conditions import NodeCondition
 from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.scheduling import pairs
+from swarmd.api.scheduling.node_problems import PENDING_RESTART
 from swarmd.api.settings import kinds
 from swarmd.ctl.servers.logins import NodeHost, address_of
 from swarmd.ctl.servers.packages import Package
@@ -109,6 +110,21 @@ def test_quorum_needs_three_managers(count, is_lost):
 )
 def test_command_reveals_a_restart(command, version, restarts):
     assert (Job(command).version, Job(command).restarts_swarmd) == (version, restarts)
+
+
+@pytest.mark.parametrize(
+    ("version", "refused"),
+    [("", "old"), ("0.9.0", "old plugin"), ("0.8.0", ""), ("0.7.0", "swarmd")],
+)
+def test_cluster_spans_one_version(version, refused):
+    old = api.Node(description={"hostname": "old"}, status={"state": "READY"})
+    old.description.engine.plugins.add(type="Store", name="backup")
+    engine = api.Node(description={"hostname": "docker"}, status={"state": "READY"})
+    members = [old, engine, worker("plugin"), worker("usable"), manager("current")]
+    members[2].description.engine.plugins.add(type=PENDING_RESTART, name="0.5.0")
+    members[3].description.engine.plugins.add(type=PENDING_RESTART, name="0.6.0")
+    lines = checks.find_version_gaps(members, version)
+    assert [line.split()[0] for line in lines] == refused.split()
 
 
 def test_versions_compare_as_numbers():
