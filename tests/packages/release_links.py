@@ -1,13 +1,11 @@
 """A Capistrano layout on Debian 13 goes through three releases and back, with and without sudo."""
 
-import json
 import shlex
 import shutil
 
 import pytest
 
-from swarmd import __version__
-from tests.packages.procedures import PACKAGE, UPGRADING
+from tests.packages.procedures import UPGRADE_STOPPED
 from tests.support.versions.releases import build_release
 
 pytestmark = pytest.mark.timeout(1800)
@@ -40,15 +38,8 @@ def server(cloud, tmp_path_factory):
     release(server, "old", 1, days=9)
     run(server, "old", "sudo swarmd deploy")
     server.check("swarmd exec 1_web sh -c 'echo precious >$DATA_DIRECTORY/file'")
-    switch_version(server, "apt install /srv/dist/swarmd_*.deb; swarmd restart", __version__)
+    server.check(UPGRADE_STOPPED)
     return server
-
-
-def switch_version(server, commands, version):
-    before = server.check("pgrep -f 'sleep .d$'")
-    server.check(commands)
-    assert json.loads(server.check("swarmd status --json"))["versions"]["swarmd"] == version
-    assert server.check("pgrep -f 'sleep .d$'") == before
 
 
 def release(server, project, number, days):
@@ -110,14 +101,3 @@ def test_stack_of_0_7_0_keeps_its_name_and_data(server):
 def test_status_without_sudo_names_only_sudo(server):
     output = run(server, "site", "swarmd status", 1)
     assert ("sudo" in output, "personal" in output) == (True, False)
-
-
-def test_going_back_to_0_7_0_keeps_programs_revisions_and_data(server):
-    install, _ = UPGRADING.blocks("Go back")
-    switch_version(server, install.replace(PACKAGE, "/srv/old/swarmd_*.deb"), "0.7.0")
-    release(server, "shop", 4, days=3)
-    run(server, "shop", "sudo swarmd deploy --name shop")
-    assert running(server, 3) == "/srv/shop/releases/4"
-    server.check("swarmd rollback shop --to 3; swarmd restart 1_web; swarmd status --check")
-    assert running(server, 3) == "/srv/shop/releases/3"
-    assert server.check("swarmd exec 1_web sh -c 'cat $DATA_DIRECTORY/file'") == "precious"

@@ -8,6 +8,7 @@ import shutil
 
 import pytest
 
+from tests.packages.procedures import UPGRADE_STOPPED
 from tests.support.versions.releases import build_release
 
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.usefixtures("stop_after_a_failure")]
@@ -130,13 +131,12 @@ def test_upgrade_confines_the_listeners_and_disables_only_their_logs(server, exp
     server.check(f"{CTL} update")
     assert "confidential" in seen(server, "old-watch")
     server.wait(f"{CTL} status", 60)
-    server.check("rm /srv/blog/*.seen /srv/shared/* /var/tmp/escaped")
-    pids = server.check(f"{CTL} pid web old")
+    stop, upgrade = UPGRADE_STOPPED.strip().split("\n", 1)
+    server.check(f"{stop}; rm /srv/blog/*.seen /srv/shared/* /var/tmp/escaped")
 
-    server.check("apt install /srv/dist/swarmd_*.deb; swarmd restart")
+    server.check(upgrade)
     assert [seen(server, "watch"), seen(server, "old-watch")] == [expected] * 2
     server.wait(f"{CTL} status", 60)
-    assert server.check(f"{CTL} pid web old") == pids
     server.wait("swarmd status | grep -z 'cannot.*use.*/srv/shared/watch.log'", 60)
     assert server.check("ls /srv/shared") == ""
 

@@ -7,6 +7,7 @@ import shutil
 
 import pytest
 
+from tests.packages.procedures import UPGRADE_STOPPED
 from tests.packages.supervisor_site import MOVE, PROGRAM, SETTLED
 from tests.support.versions.releases import build_release
 
@@ -87,30 +88,15 @@ def servers(server):
     return [server]
 
 
-def upgrade(server):
-    pids = server.check(PIDS)
-    server.check(f"apt install {NEW}; swarmd restart")
+def test_server_that_0_6_0_moved_is_converted(server):
+    server.check(UPGRADE_STOPPED)
     server.wait("systemctl is-active supervisor", 60)
     server.wait("! swarmctl service inspect supervisor_web | grep depends-on", 60)
-    assert server.check(f"{SETTLED}; {PIDS}") == pids
+    assert len(server.check(f"{SETTLED}; {PIDS}").split()) == 2
     assert server.check("systemctl is-enabled supervisor") == "enabled"
-
-
-def test_server_that_0_6_0_moved_converts_without_a_restart(server):
-    upgrade(server)
     assert server.check("supervisorctl reread") == "No config updates to processes"
     events = server.check(f": >/srv/events; service supervisor restart; {SETTLED}; {EVENTS}")
     assert events.splitlines()[:2] == ["stop web", "stop store"]
-
-
-def test_downgrade_keeps_the_programs_and_blocks_the_unit(server):
-    pids = server.check(PIDS)
-    server.check(f"apt install --allow-downgrades {OLD}; swarmd restart")
-    server.wait("grep -q /0.6.0 /proc/$(supervisorctl pid)/cmdline", 60)
-    assert server.check(f"{SETTLED}; {PIDS}") == pids
-    assert server.run("systemctl start supervisor")[0] == 1
-    server.check("supervisorctl restart web; swarmd status --check")
-    upgrade(server)
 
 
 def test_stop_and_start_need_no_running_node(server):

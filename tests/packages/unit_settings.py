@@ -7,6 +7,7 @@ import shutil
 
 import pytest
 
+from tests.packages.procedures import UPGRADE_STOPPED
 from tests.support.versions.releases import build_release
 
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.usefixtures("stop_after_a_failure")]
@@ -109,7 +110,7 @@ def test_upgrade_leaves_no_program_down(cloud, server):
     server.check("apt install /srv/0.7.0/swarmd_*.deb; swarmd restart")
     server.wait("[ $(grep -l 'cannot convert' /srv/*.log | wc -l) = 3 ]", 90)
     reboot(cloud, server)
-    server.check("apt install /srv/dist/swarmd_*.deb; swarmd restart")
+    server.check(UPGRADE_STOPPED)
     for _ in range(2):
         server.wait("systemctl is-active supervisord@old", 90)
         server.wait("grep -q 'type.conf:2' /srv/later.log", 90)

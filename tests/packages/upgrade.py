@@ -1,4 +1,4 @@
-"""Upgrade three Debian 13 servers from 0.4.0, roll them back, reboot them and restore a backup.
+"""Upgrade three Debian 13 servers from 0.4.0, switch versions, reboot them and restore a backup.
 
 The cluster runs the stack of 0.4.0's tutorial. The commands come from the manual. The tests run in
 order and share one cluster.
@@ -8,10 +8,12 @@ import contextlib
 import json
 import re
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from swarmd import __version__
+from swarmd.system.versions import OLDEST_LIVE
 from tests.packages.manual import ADDRESSES, CURL, HAS_THREE_MANAGERS, placement
 from tests.packages.procedures import (
     BACKUP,
@@ -19,6 +21,7 @@ from tests.packages.procedures import (
     MAINTENANCE,
     PACKAGE,
     UPGRADE_NODE,
+    UPGRADE_STOPPED,
     UPGRADING,
     create_backups,
     reboot_node,
@@ -52,9 +55,11 @@ def old_source(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def servers(cloud, old_source):
+def servers(cloud, old_source, tmp_path_factory):
     template = cloud.add_server("template", "10.0.0.9")
     shutil.copytree(old_source / "dist", template.tree / "srv/old")
+    previous = build_release(OLDEST_LIVE, tmp_path_factory.mktemp("previous"))
+    shutil.copytree(previous / "dist", template.tree / "srv/previous")
     template.check(f"""
         apt update
         apt install {OLD_PACKAGE} etcd-server redis-server
@@ -128,7 +133,6 @@ def switch_version(cloud, servers, commands, version):
     with no_failed_requests(cloud):
         for server in sorted(servers, key=lambda server: server.tree.name == leader):
             server.check(commands)
-            # An old version's status can report the quorum later than its list of nodes.
             server.wait(f"swarmd status && {HAS_THREE_MANAGERS}")
             status = json.loads(server.check("swarmd status --json"))
             assert status["versions"]["swarmd"] == version
@@ -163,22 +167,44 @@ def test_old_version_runs_its_tutorial_with_a_role(cloud, servers, node1, old_so
     assert node1.check(LIST_NODES).count(OLD_VERSION) == 3
 
 
-def test_upgrade_restarts_no_task(cloud, servers, node1):
-    switch_version(cloud, servers, UPGRADE_NODE.replace(PACKAGE, NEW_PACKAGE), __version__)
-    assert node1.check(LIST_NODES).count("restart pending") == 3
+def check_all(servers, command):
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda server: server.check(command), servers))
 
 
-def test_rollback_restarts_no_task(cloud, servers):
+def test_live_upgrade_is_refused(servers, node1):
+    state = "dpkg-query --show swarmd; dpkg --audit; dpkg --verify swarmd; ls -l /opt/swarmd/*"
+    before = node1.check(state), running_tasks(servers)
+    status, output = node1.run(f"apt install {NEW_PACKAGE}")
+    assert status, output
+    assert f"swarmd {OLD_VERSION} or its programs are running" in output
+    assert (node1.check(state), running_tasks(servers)) == before
+
+
+def test_upgrade_works_after_the_programs_have_stopped(cloud, servers, node1):
+    for command in ("swarmd stop", *UPGRADE_STOPPED.strip().splitlines()):
+        check_all(servers, command)
+    for server in servers:
+        server.wait(f"swarmd status --check && {HAS_THREE_MANAGERS}")
+        check_role(server)
+    check_shop(cloud)
+    assert node1.check(LIST_NODES).count(__version__) == 3
+    status, output = node1.run("/usr/lib/swarmd/deploy/install --back")
+    assert (status, f"cannot go back to swarmd {OLD_VERSION}" in output) == (1, True)
+
+
+def test_previous_version_and_upgrade_restart_no_task(cloud, servers):
     install, switch_back = UPGRADING.blocks("Go back")
-    switch_version(cloud, servers, install.replace(PACKAGE, OLD_PACKAGE), OLD_VERSION)
-    switch_version(cloud, servers, f"cd /usr/lib/swarmd; {switch_back}", __version__)
+    switch_version(cloud, servers, install.replace(PACKAGE, "/srv/previous/*.deb"), OLDEST_LIVE)
+    switch_version(cloud, servers, UPGRADE_NODE.replace(PACKAGE, NEW_PACKAGE), __version__)
+    for version in (OLDEST_LIVE, __version__):
+        switch_version(cloud, servers, f"cd /usr/lib/swarmd; {switch_back}", version)
 
 
 def test_reboot_fails_no_request(cloud, servers, node1):
     with no_failed_requests(cloud):
         reboot_node(cloud, servers[2], node1, unlisted=unlisted(cloud, ADDRESSES[2]))
     assert placement(node1, "shop_web") == ["node1", "node2", "node3"]
-    assert node1.check(LIST_NODES).count("restart pending") == 2
 
 
 def test_pinned_replica_returns_after_a_reboot(cloud, servers, node1):
@@ -189,9 +215,11 @@ def test_pinned_replica_returns_after_a_reboot(cloud, servers, node1):
 def test_supervisord_restarts_without_a_reboot(cloud, servers, node1):
     (restart,) = UPGRADING.blocks("Restart supervisord")
     node1.check("swarmctl node drain --wait node2")
+    supervisord = "systemctl show -P MainPID swarmd"
+    before = servers[1].check(supervisord)
     servers[1].check(restart)
+    assert servers[1].check(supervisord) not in (before, "0")
     servers[1].wait(HAS_THREE_MANAGERS)
-    node1.wait(f"! {LIST_NODES.strip()} | grep 'restart pending'", 60)
     node1.check("swarmctl node activate node2")
     check_shop(cloud)
 

@@ -1,4 +1,4 @@
-"""Upgrade and downgrade a 0.5.0 cluster with data, a domain and a role, as a user with sudo."""
+"""Upgrade and downgrade a cluster with data, a domain and a role, as a user with sudo."""
 
 import contextlib
 import re
@@ -21,9 +21,10 @@ from tests.packages.rolls.steps import (
     start_roll,
 )
 from tests.packages.ssh_access import allow_login
+from tests.support.versions.releases import RELEASES
 
 pytestmark = [pytest.mark.usefixtures("stop_after_a_failure"), pytest.mark.timeout(1800)]
-OLD_VERSION = "0.5.0"
+*_, OLD_VERSION = RELEASES
 
 
 @pytest.fixture(scope="module")
@@ -47,10 +48,6 @@ def same_tasks(servers):
     assert tasks() == before
     servers[1].check("sudo -iu ci swarmctl service logs --tail 1 shop_web")
     assert "permission denied" in refusal(servers[1], "sudo -iu ci swarmctl node pause node1")
-
-
-def test_old_managers_are_not_rebooted(cloud):
-    assert "--reboot needs swarmd 0.6.0 on node1" in refusal(cloud.client, f"{ROLL} --reboot")
 
 
 def test_upgrade_restarts_no_task(cloud, servers):
@@ -108,20 +105,13 @@ def test_broken_proxy_stops_the_roll(cloud, servers):
     broken.wait("curl -f localhost/swarmd-health")
 
 
-def test_downgrade_on_a_manager_names_the_new_settings_first(cloud, servers):
+def test_downgrade_runs_on_a_manager(cloud, servers):
     node1, downgrade = servers[0], SWITCH.replace(PACKAGE, OLD_PACKAGE)
     assert "cannot log in to node" in refusal(node1, downgrade)
     for server, address in zip(servers[1:], ADDRESSES[1:], strict=True):
         allow_login(node1, server, address, "admin")
         label = f"swarmd.ssh=ssh://admin@{address}"
         node1.check(f"swarmctl node update --label-add {label} {server.tree.name}")
-    node1.check(
-        "swarmctl service create --name notes --data-directory --data-name notes host sleep 1d"
-    )
-    assert "0.5.0: service notes uses data_name" in refusal(node1, downgrade)
-    assert all(__version__ in server.check("swarmd --version") for server in servers)
-
-    node1.check("swarmctl service stop notes")
     with same_tasks(servers):
         node1.check(downgrade)
     assert node1.check(VERSIONS).split() == [OLD_VERSION] * 3
