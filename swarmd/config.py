@@ -145,7 +145,7 @@ class NodeConfig:
 
     @classmethod
     def from_json(cls, text: str) -> "NodeConfig":
-        """Parse the output of any release's `to_json`, using defaults for missing options.
+        """Parse the output of `to_json`, of this or an adjacent version.
 
         Raise ValueError or TypeError for invalid input.
         """
@@ -162,7 +162,7 @@ class OnDemandConfig(NodeConfig):
     """The options of a command without a listen address for the remote port.
 
     The manager listens on loopback until the port is needed, and then on `listen_remote_api`. In
-    JSON, that option is null, which older versions read as its default.
+    JSON, that option is null, which 0.8.0 reads as its default.
     """
 
     def public_options(self) -> dict[str, Any]:

@@ -1,6 +1,6 @@
 """The options saved by `swarmd start` and `swarmd join`, which apply to every later start.
 
-They are stored as SWARMD_* variables in STATE_DIR/supervisord.conf, where all releases read them.
+They are stored as SWARMD_* variables in STATE_DIR/supervisord.conf.
 The node's parent process imports this module, so it must not import supervisor.
 """
 

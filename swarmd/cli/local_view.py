@@ -20,8 +20,8 @@ _TAIL_BYTES: Final = 4096
 
 
 def read(report: NodeReport, state_dir: StateDir, node: NodeState, names: Sequence[str]) -> Answer:
-    """Return the agent's view, or supervisord's if the agent is stopped or older than 0.6.0."""
-    programs, is_outdated = read_reported(report), False
+    """Return the agent's view, or supervisord's if the agent is stopped."""
+    programs, is_outdated = _read_reported(report), False
     if programs is not None:
         has_lost_engine = any(problem["kind"] in _ENGINE_PROBLEMS for problem in report.problems)
         is_outdated = node.is_blind or has_lost_engine
@@ -48,7 +48,7 @@ def read(report: NodeReport, state_dir: StateDir, node: NodeState, names: Sequen
     return answer
 
 
-def read_reported(report: NodeReport) -> list[Program] | None:
+def _read_reported(report: NodeReport) -> list[Program] | None:
     """Return the programs in the agent's report, if there is one."""
     text = report.fact("agent", "programs") if report.alive else ""
     return list(map(Program, json.loads(text))) if text else None

@@ -150,7 +150,7 @@ class NodeReport:
 
 
 def _is_pid_reused(facts: dict[str, Any]) -> bool:
-    saved = facts.get("process")  # since 0.5.0
+    saved = facts.get("process")
     return bool(saved) and process_identity(facts["pid"]) not in ("", saved)
 
 

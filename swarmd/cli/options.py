@@ -82,7 +82,7 @@ def _default_remote_api() -> str | None:
     """Return a personal node's address, or None for a port that opens on demand."""
     if _defaults() is locations.SYSTEM:
         return None
-    # A node that was in this directory before 0.6.0 has a socket option, and may have workers.
+    # Stored data: a node that was here before 0.6.0 has a socket option, and may have workers.
     source = click.get_current_context().get_parameter_source("listen_control_api")
     return locations.PERSONAL_REMOTE_API if source is ParameterSource.DEFAULT else None
 

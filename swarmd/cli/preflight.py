@@ -97,7 +97,7 @@ def check_listeners(config: NodeConfig, report: NodeReport, *, manager: bool) ->
     options = config.public_options() | {"listen_remote_api": remote}
     for address in _tcp_addresses(options, manager=manager):
         host, _, port = address.rpartition(":")
-        # Nodes before 0.3.0 do not report their options, so any port may be theirs.
+        # If the running node's report is missing, any port may be its own.
         may_be_own = port in own_ports or (report.alive and not in_use)
         bind = bind_remote_api if address == remote else bind_remote
         try:

@@ -118,7 +118,7 @@ def _read_backup(file: BinaryIO, passphrase_file: Any, host: Host) -> RestorePla
     except PermissionDeniedError:
         if header.kind is not SecretKind.PASSPHRASE:
             raise
-    # Version 0.1.0 treated a byte order mark in the passphrase file as part of the passphrase.
+    # Stored data: 0.1.0 treated a byte order mark in the file as part of the passphrase.
     return recovery.read_backup(
         file, header, BOM_UTF8 + secret, time.time(), SystemRandom(), host=host
     )

@@ -16,7 +16,7 @@ from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.daily.status import Answer, Screen, ask, needing_manager, status_options
 from swarmd.ctl.json_client import Manager, connect, reporting_errors
 from swarmd.ctl.settings import current_settings
-from swarmd.errors import SwarmError, UnavailableError, UnimplementedError
+from swarmd.errors import SwarmError, UnavailableError
 from swarmd.state.state_dir import StateDir
 
 _MANAGER_SECONDS: Final = 5.0
@@ -149,8 +149,6 @@ def _ask(
             with contextlib.closing(Manager(path, seconds)) as manager:
                 answer = ask(manager, names, node_id)
                 answer.is_outdated |= node.is_blind
-        except UnimplementedError:
-            pass  # It is older than 0.6.0.
         except SwarmError as error:
             if names and not isinstance(error, UnavailableError):
                 raise

@@ -6,7 +6,6 @@ unavailable.
 
 import asyncio
 import contextlib
-import json
 import time
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import asdict
@@ -61,8 +60,6 @@ def gather(
     unit = find_unit(state_dir)
     nginx = None if stall else find_listening_master(state_dir.volatile.nginx)
     states = answer.local_states
-    if not states and not answer.is_partial:  # A leader of 0.6.0 sends none.
-        states = [program.state for program in local_view.read_reported(report) or ()]
     return {
         "state": node.state,
         "reason": node.reason,
@@ -87,7 +84,7 @@ def gather(
         "state_dir": str(state_dir.root),
         "versions": _versions(facts, processes, supervisords) if report.alive else {},
         "services": _services(states, tasks, usage, state_dir),
-        **_list_absences(report, states),
+        **_list_absences(states),
         "processes": [_process_row(process, usage) for process in processes],
         "tasks": [_task_row(task, usage) for task in tasks],
     }
@@ -119,7 +116,7 @@ def _services(
     usage: dict[int, tuple[float, int]],
     state_dir: StateDir,
 ) -> list[dict[str, Any]]:
-    """Return the released form of the states, with the resources that their processes use."""
+    """Return the documented form of the states, with the resources that their processes use."""
     rows, by_service = [], local_tasks.by_service(tasks)
     for state in sorted(states, key=lambda state: state.name):
         if not ((own := by_service[state.name]) or state.desired):
@@ -153,14 +150,7 @@ def _last_failure(
     return failure
 
 
-def _list_absences(report: NodeReport, states: Sequence[ServiceState]) -> dict[str, list[Any]]:
-    if (
-        report.alive
-        and not report.fact("agent", "programs")
-        and report.fact("agent", "not_running")
-    ):
-        rows = json.loads(report.fact("agent", "not_running"))  # from an agent of 0.5.0
-        return {"not_working": rows, "not_running": rows}
+def _list_absences(states: Sequence[ServiceState]) -> dict[str, list[Any]]:
     parsed = [
         ParseDict(state.fields, states_pb2.ServiceState(), ignore_unknown_fields=True)
         for state in states
@@ -262,12 +252,7 @@ async def _query_manager(path: Path, node_id: str) -> tuple[api.Node, list[str],
 
 async def _warnings(channel: grpc.aio.Channel, node_id: str) -> list[str]:
     condition: Any = ConditionStub(channel)
-    try:
-        response = await condition.GetCondition(GetConditionRequest(node_ids=[node_id]))
-    except grpc.aio.AioRpcError as error:
-        if error.code() is grpc.StatusCode.UNIMPLEMENTED:  # its manager, or the leader, is older
-            return []
-        raise
+    response = await condition.GetCondition(GetConditionRequest(node_ids=[node_id]))
     return [f"{warning.sentence}: `{warning.command}`" for warning in response.warnings]
 
 

@@ -22,4 +22,4 @@ LISTENERS: Final = "SWARMD_LISTENERS"
 """Space-separated descriptors of the listening sockets inherited from the parent."""
 
 USER_LISTENERS: Final = "SWARMD_USER_LISTENERS"
-"""The same for user sockets. An older web process would treat their clients as admins."""
+"""The same for user sockets."""

@@ -1,6 +1,6 @@
 """Encode the messages in cache files with a checksum, so that damage is not mistaken for data.
 
-The checksum is a leading field that older releases ignore. Their own files have none.
+The checksum is a leading field. The stored files of early releases have none.
 """
 
 import zlib

@@ -51,7 +51,7 @@ class DnsClients:
         self._dirs = TaskDirs(state_dir)
         roots = dict.fromkeys((self._dirs.volatile, state_dir))
         self._directories = [root.dns_clients for root in roots][: None if reads_disk else 1]
-        self._saved: dict[str, str] = {}  # A task of an older release has only a copy on disk.
+        self._saved: dict[str, str] = {}  # After a boot, a task has only its copy on disk.
         for directory in self._directories[1:]:
             with contextlib.suppress(OSError):
                 links = filter(Path.exists, directory.glob("127.*"))

@@ -45,7 +45,7 @@ def read_report(state_dir: StateDir) -> dict[str, Any]:
 def is_copied(facts: dict[str, Any], state_dir: StateDir) -> bool:
     """Return whether the report names the processes and sockets of another directory's node."""
     socket = Path(facts.get("supervisord", "").removeprefix("unix://"))
-    source = StateDir(Path(facts.get("state_dir", socket.parent)))  # the key is new in 0.7.0
+    source = StateDir(Path(facts.get("state_dir", socket.parent)))  # not stored before 0.7.0
     try:
         is_node = source.root.is_absolute() and source.node_report.exists()
         return is_node and not source.root.samefile(state_dir.root)

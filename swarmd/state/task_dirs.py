@@ -1,8 +1,8 @@
 """The small files that a task needs in order to start, such as its port and its resolv.conf.
 
 They are written to the node's tmpfs, so that a start does not depend on the disk. A copy follows on
-disk, for the next boot and for releases before 0.4.0, unless the disk fails. Only the files that a
-start after a boot does not write again are synced.
+disk, for the next boot, unless the disk fails. Only the files that a start after a boot does not
+write again are synced.
 """
 
 import contextlib

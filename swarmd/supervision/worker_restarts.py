@@ -15,10 +15,7 @@ from swarmd.common.backoff import Backoff
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """Supervision timeouts and retry limits, with their production defaults.
-
-    The field names are public, because `swarmd.node.node.Dependencies` accepts an instance.
-    """
+    """Supervision timeouts and retry limits, with their production defaults."""
 
     start_seconds: float = 30.0  # until the first heartbeat, including imports
     alive_seconds: float = 7.0  # between later heartbeats

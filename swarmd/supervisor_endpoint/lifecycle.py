@@ -138,7 +138,7 @@ class Lifecycle:
                 is_ready = True
 
     def _upgrade(self) -> None:
-        """Convert what 0.6.0 has left: a blocked unit, and dependencies in place of priorities."""
+        """Convert the stored data of 0.6.0: a blocked unit, and dependencies for priorities."""
         with self._converting():
             if self._cluster.has_manager:
                 self._cluster.in_loop(self._daemon.drop_dependencies)

@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import getpass
 import itertools
+import json
 import sys
 import time
 from dataclasses import replace
@@ -160,7 +161,8 @@ async def test_restart_on_the_agent(tmp_path):
                         break
                 rows.update(time.time())
                 status = rows.describe()
-        assert (f"{size} RUNNING", 1) == (status["task_states"], rows.evaluated)
+        assert (str(size), 1) == (status["tasks"], rows.evaluated)
+        assert {"running"} == {row["state"]["state"] for row in json.loads(status["programs"])}
         return cost.calls
 
     small, large = [await restart_one(size) for size in SIZES]

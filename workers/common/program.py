@@ -108,7 +108,7 @@ class _ParentPipes:
     def __init__(self, name: str) -> None:
         self.stop = asyncio.Event()
         self.link: asyncio.Future[ParentLink] = asyncio.get_running_loop().create_future()
-        self.parent_version = ""  # parents before 0.2.0 send no version
+        self.parent_version = ""
         self._name = name
         self._unlock_key = ""
         self._key_file: Path | None = None

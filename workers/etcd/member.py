@@ -171,7 +171,7 @@ class Member:
 
 
 def _repair_permissions(directory: Path) -> None:
-    """Make etcd's directories accessible. Releases before 0.3.0 created them with mode 0600."""
+    """Stored data: repair etcd's directories, which had mode 0600 before 0.3.0."""
     if not directory.is_dir():
         return
     if not directory.stat().st_mode & stat.S_IXUSR:

@@ -38,7 +38,7 @@ def load_snapshot(state_dir: StateDir, previous: Snapshot | None = None) -> Snap
 
 
 def _migrate(discovery: FollowResponse, state_dir: StateDir) -> Snapshot:
-    """Complete a file of 0.4.0 or older, which keep the node ID and the ports in other files."""
+    """Stored data: up to 0.4.0, the node ID and the ports were in other files."""
     # The parent writes its report in the background, and the first one has no node ID. A server
     # without the ID would find no addresses and delete the redirect rules of running tasks.
     node_id = _read_node_id(state_dir.node_report) or _read_attached_id(state_dir.attachments)

@@ -28,7 +28,7 @@ from swarmd.security.root_ca import RootCA, issue_node_certificates
 
 _CALL_TIMEOUT_SECONDS: Final = 60.0
 _REQUIRED_TABLES: Final = ("clusters", "nodes", "services", "networks", "secrets", "configs")
-_OPTIONAL_TABLES: Final = ("resources", "volumes", "extensions")  # missing from older managers
+_OPTIONAL_TABLES: Final = ("resources", "volumes", "extensions")  # missing from older Docker
 _JOB_MODES: Final = ("replicated_job", "global_job")
 
 

@@ -22,7 +22,7 @@ _FIRST_SETTINGS: Final = {
     "RestartPreventExitStatus": "78",
     "ExecStart": "",
 }
-"""All that 0.7.0 wrote."""
+"""Stored data: all that 0.7.0 wrote."""
 SETTINGS: Final = {
     "ExitType": "main",
     "RestartKillSignal": "SIGTERM",

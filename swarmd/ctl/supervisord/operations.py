@@ -148,7 +148,7 @@ async def find_rejected(
     request = ListStackRevisionsRequest(name=stack)
     history = await control.releases.ListStackRevisions(request)
     last = history.revisions[-1]
-    if last.note.cause in _ROLLBACKS and not history.rejected:  # A manager before 0.8.0 made it.
+    if last.note.cause in _ROLLBACKS and not history.rejected:  # Stored data from before 0.8.0.
         return set(changes).intersection(last.changes)
     return {
         name

@@ -11,12 +11,10 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
-from swarmd import __version__
 from swarmd.ctl.supervisord import drop_in, predecessor, unit_settings
 from swarmd.ctl.supervisord.predecessor import HOLDER, Predecessor
 from swarmd.ctl.supervisord.settings import EndpointSettings
 from swarmd.errors import FailedPreconditionError, SwarmError, UnavailableError
-from swarmd.state.mirror import read_report
 from swarmd.state.stack_gates import Gate, Phase
 from swarmd.state.stack_units import (
     DROP_IN_NAME,
@@ -146,7 +144,7 @@ def begin_start(record: StackUnit, state_dir: StateDir) -> None:
 
 
 def block(unit: str, stack: str, root: str = "/etc") -> None:
-    """Keep the unit from starting, as 0.6.0 does. Below /run, this lasts until the next boot."""
+    """Keep the unit from starting. Below /run, this lasts until the next boot."""
     _write(path := drop_in_path(unit, root), _BLOCK.format(stack=stack, path=path))
     systemctl("daemon-reload")
 
@@ -180,10 +178,9 @@ def forget(record: StackUnit, state_dir: StateDir) -> None:
 
 
 def convert(settings: EndpointSettings, state_dir: StateDir) -> StackUnit | None:
-    """Attach a unit that 0.6.0 has blocked, while its programs keep running. Return its record."""
+    """Stored data: attach a unit that 0.6.0 has blocked, and return its record."""
     old = settings.predecessor
-    is_new_node = read_report(state_dir).get("version") == __version__  # others ignore the gate
-    if not (is_new_node and old and old.has_system_unit and is_blocked(old.unit)):
+    if not (old and old.has_system_unit and is_blocked(old.unit)):
         return None
     if record := new_record(settings):
         try:

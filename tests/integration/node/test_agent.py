@@ -336,7 +336,7 @@ async def test_task_counts_are_reported_to_parent(dispatcher, node) -> None:
     dispatcher.assign(task := assigned_task())
     async with node.agent():
         await dispatcher.wait_state(task, S.RUNNING)
-        await wait_until(lambda: "1 RUNNING" == status_facts(node).get("task_states"))
+        await wait_until(lambda: "1" == status_facts(node).get("tasks"))
     assert {"tasks": "1", "engines": "supervisor"}.items() <= status_facts(node).items()
 
 

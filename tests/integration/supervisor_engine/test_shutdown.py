@@ -56,7 +56,7 @@ async def test_tasks_run_until_the_node_has_exited(
     handled: str,
     stopwaitsecs: int,
 ) -> None:
-    """A node handles SIGUSR1 since 0.3.0, and only SIGTERM before that."""
+    """Early in its start, a node has no handler for SIGUSR1."""
     (tmp_path / "node").write_text(
         f"trap 'touch stopping' {handled}; touch up; until [ -e done ]; do sleep 0.1; done"
     )

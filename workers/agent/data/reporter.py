@@ -77,7 +77,7 @@ class DataReporter:
                     except UnimplementedError:
                         return
                     except FailedPreconditionError:
-                        failures.clear()  # Some managers have not been upgraded yet.
+                        failures.clear()  # A leader of 0.8.0 refuses it while a manager joins.
                     except (SwarmError, OSError) as error:
                         failures.add(error)
                     await sleep_aligned(self._clock, SCAN_SECONDS)

@@ -1,11 +1,8 @@
 """The agent's interface to the guard process."""
 
 import asyncio
-import contextlib
 import os
 from collections.abc import Callable
-from functools import partial
-from pathlib import Path
 from typing import Final
 
 from swarmd import api
@@ -13,7 +10,6 @@ from swarmd.api import tasks
 from swarmd.api.lifecycle import node_loss
 from swarmd.launcher import python_command
 from swarmd.state.state_dir import PRIVATE_DIR, PRIVATE_FILE, StateDir
-from swarmd.state.task_dirs import on_disk
 from swarmd.system.files.file_locks import try_lock
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor.private_supervisord import environment
@@ -24,15 +20,10 @@ _GUARD_MODULE: Final = "workers.agent.leases.guard"
 
 
 class GuardClient:
-    """The `Guard` of a real node. `engine_url` returns the address of a task's engine.
-
-    Lease files are on the node's tmpfs. Releases before 0.4.0 keep them on disk, so a link in the
-    other directory lets a task keep its lease through an upgrade or a downgrade.
-    """
+    """The `Guard` of a real node. `engine_url` returns the address of a task's engine."""
 
     def __init__(self, state_dir: StateDir, engine_url: Callable[[api.Task], str]) -> None:
         self._directory = state_dir.volatile.leases
-        self._on_disk = state_dir.leases.absolute() if self._directory != state_dir.leases else None
         self._engine_url = engine_url
         self._starting = asyncio.Lock()
 
@@ -41,9 +32,6 @@ class GuardClient:
 
     def deadline(self, task_id: str) -> float | None:
         path = lease_file.path_of(self._directory, task_id)
-        if self._on_disk and not os.path.lexists(path):
-            with contextlib.suppress(OSError):
-                _link(path, lease_file.path_of(self._on_disk, task_id))
         terms = lease_file.read(path)
         return None if terms is None else lease_file.get_deadline(path, terms)
 
@@ -63,23 +51,18 @@ class GuardClient:
             container="" if tasks.is_host_process(task) else tasks.name(task),
         )
         self._directory.mkdir(PRIVATE_DIR, exist_ok=True)
-        path = lease_file.path_of(self._directory, task.id)
-        lease_file.write(path, terms, deadline)
-        if self._on_disk:
-            on_disk(partial(_link, lease_file.path_of(self._on_disk, task.id), path))
+        lease_file.write(lease_file.path_of(self._directory, task.id), terms, deadline)
 
     def extend(self, task_id: str, deadline: float) -> float:
         path = lease_file.path_of(self._directory, task_id)
         if (terms := lease_file.read(path)) is None:
             raise OSError(f"cannot read {path}")
-        # An older release may have written shorter terms, and the guard rejects a later deadline.
+        # The guard rejects a deadline beyond the terms in the file.
         deadline = min(deadline, lease_file.now() + terms.seconds)
         lease_file.set_deadline(path, deadline)
         return deadline
 
     def remove(self, task_id: str) -> None:
-        if self._on_disk:
-            on_disk(lease_file.path_of(self._on_disk, task_id).unlink)
         lease_file.path_of(self._directory, task_id).unlink(missing_ok=True)
 
     async def ensure_running(self) -> None:
@@ -105,11 +88,3 @@ class GuardClient:
         )
         if status := await process.wait():
             raise OSError(f"{_GUARD_MODULE} exited with status {status}")
-
-
-def _link(link: Path, target: Path) -> None:
-    """Link to a lease file, if it exists. May raise OSError."""
-    if target.is_file() and not target.is_symlink():
-        link.parent.mkdir(PRIVATE_DIR, exist_ok=True)
-        link.unlink(missing_ok=True)
-        link.symlink_to(target)

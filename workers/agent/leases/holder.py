@@ -39,7 +39,7 @@ _RETRY_SECONDS: Final = 0.5
 _CALL_SECONDS: Final = 5.0
 _ANSWER_SECONDS: Final = 2.0
 _GUARD_CHECK_SECONDS: Final = 1.0
-_UNSUPPORTED: Final = "at-most-one needs a newer swarmd on every manager: upgrade the managers"
+_UNSUPPORTED: Final = "at-most-one needs managers that run swarmd, not Docker"
 
 
 class Guard(Protocol):

@@ -2,23 +2,20 @@
 
 import json
 import math
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
-from itertools import chain
+from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final
 
-from swarmd import api
 from swarmd.api import conditions, json_form, supervisor_programs, tasks
-from swarmd.api.display import absences
 from swarmd.api.replicas import messages, sources
 from swarmd.api.replicas.state import State
 from swarmd.api.replicas.summary import Summary
 from workers.agent.tasks.task_manager import TaskManager
 from workers.agent.tasks.task_set import TaskSet
 
-_MAX_ABSENCES: Final = 200  # The status must fit in one message.
+_MAX_REPLICAS: Final = 200  # The status must fit in one message.
 _MAX_STATE_BYTES: Final = 300 << 10
 
 
@@ -26,13 +23,10 @@ _MAX_STATE_BYTES: Final = 300 << 10
 class _Program:
     """The state of a service, as far as this node can tell."""
 
-    name: str
-    restarts: int
     rank: tuple[bool, bool]
     """Its position if not all programs fit into the status."""
     line: str
     """The JSON form of its Program message."""
-    not_running: list[absences.Absence]
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,10 +37,6 @@ class _Row:
     expires_at: float
     program: _Program | None
     """None if none of the tasks belongs to a service."""
-    display_states: list[str]
-    host_replicas: list[str]
-    """The service's name, once for each host process that it should have on this node."""
-    impaired: list[str]
     local_restarts: int
     awaits_restart: bool
 
@@ -83,28 +73,18 @@ class Rows:
             self._rows[key] = row
 
     def describe(self) -> dict[str, str]:
-        """Return the typed states, and the keys that `swarmd status` of 0.5.0 reads."""
+        """Return the facts about the tasks, for the node's report."""
         rows = self._rows.values()
-        states = Counter([state for row in rows for state in row.display_states])
-        replicas = Counter([name for row in rows for name in row.host_replicas])
-        impaired = [task_id for row in rows for task_id in row.impaired]
         programs = sorted([row.program for row in rows if row.program], key=attrgetter("rank"))
-        restarts = {program.name: program.restarts for program in programs if program.restarts}
-        missing = sorted(chain.from_iterable(map(attrgetter("not_running"), programs)))
         lines, size = [], 0
         for program in programs:
             if size + len(program.line) <= _MAX_STATE_BYTES:
                 size += len(program.line)
                 lines.append(program.line)
         return {
-            "tasks": str(states.total()),
-            "task_states": ", ".join(sorted(f"{count} {name}" for name, count in states.items())),
-            "replicas": json.dumps(replicas, sort_keys=True),
+            "tasks": str(sum(len(row.revisions) for row in rows)),
             "programs": f"[{','.join(lines)}]",
             "omitted_programs": str(len(programs) - len(lines) or ""),
-            "restarts": json.dumps(restarts, sort_keys=True),
-            "impaired": " ".join(impaired[:_MAX_ABSENCES]),
-            "not_running": json.dumps([asdict(absence) for absence in missing[:_MAX_ABSENCES]]),
             "local_restarts": str(sum(map(attrgetter("local_restarts"), rows)) or ""),
         }
 
@@ -114,14 +94,10 @@ class Rows:
         snapshots = [self._tasks.restarts.snapshot(manager) for manager in own]
         summary = next(map(Summary, sources.of_node(snapshots, now)), None)
         wanted = [manager for manager in own if manager.should_run]
-        slots = {(task.service_annotations.name, task.slot) for task in snapshots if _is_due(task)}
         return _Row(
             revisions=revisions,
             expires_at=summary.expires_at if summary else math.inf,
             program=_describe_program(summary) if summary else None,
-            display_states=[tasks.display_state(api.Task(status=item.status)) for item in own],
-            host_replicas=[name for name, _ in slots],
-            impaired=[task.id for task in snapshots if tasks.impairment(task)],
             local_restarts=sum(conditions.local_restarts(manager.status) for manager in wanted),
             awaits_restart=any(
                 manager.has_exited and not tasks.belongs_to_job(manager.task) for manager in wanted
@@ -129,18 +105,8 @@ class Rows:
         )
 
 
-def _is_due(task: api.Task) -> bool:
-    """Return whether the task is a replica that should have a process on this host."""
-    return (
-        tasks.is_host_process(task)
-        and tasks.is_wanted(task)
-        and not tasks.belongs_to_job(task)
-        and task.status.state != api.TaskState.COMPLETE
-    )
-
-
 def _describe_program(summary: Summary) -> _Program:
-    program = messages.program(summary, limit=_MAX_ABSENCES)
+    program = messages.program(summary, limit=_MAX_REPLICAS)
     state = program.state
     if not summary.replicas:  # they were stopped, or have left this node
         state.state = State.STOPPED
@@ -148,9 +114,6 @@ def _describe_program(summary: Summary) -> _Program:
     own_labels = summary.service.spec.annotations.labels
     program.supervisor_names = own_labels.get(supervisor_programs.LABEL, "")
     return _Program(
-        name=state.name,
-        restarts=state.restarts,
         rank=(not state.has_problem, not state.replicas),
         line=json.dumps(json_form.encode(program)),
-        not_running=absences.not_running([state]),
     )

@@ -1,8 +1,8 @@
 """Detect the tasks that exited before this host last booted, for `swarmd.run-at-boot`.
 
 Each saved status names its boot, because the clock is unreliable at boot. The name is in the field
-`applied_by`, which managers overwrite. A status without it comes from a manager or an older agent,
-and only has a timestamp.
+`applied_by`, which managers overwrite. A status without it comes from a manager, or was stored by
+an early release, and only has a timestamp.
 """
 
 from dataclasses import dataclass

@@ -107,7 +107,7 @@ class Gates:
             if properties.get("LoadState") == "not-found":  # its package was removed
                 continue
             gate = Gate.of_unit(self._state_dir, unit.stack)
-            if is_blocked(unit.name):  # 0.7.0 failed to convert it, so it will never start
+            if is_blocked(unit.name):  # Stored data: 0.7.0 failed to convert it. It never starts.
                 if gate.phase is Phase.NEW:
                     with contextlib.suppress(OSError):
                         await asyncio.to_thread(remove_tree, gate.directory)
@@ -122,7 +122,7 @@ class Gates:
                 log.warning("cannot prepare a unit", extra=fields(unit=unit.name, reason=error))
 
     def adopt(self, running: api.Task) -> None:
-        """Open the gate of a task that runs in this boot, as after an upgrade from 0.6.0."""
+        """Open the gate of a task that runs in this boot, in case its record was lost."""
         if rank := _rank(running):
             with contextlib.suppress(OSError):
                 self._gate(rank.stack).advance(Phase.NEW, Phase.RUNNING)

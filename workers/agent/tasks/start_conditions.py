@@ -112,7 +112,7 @@ class StartConditions:
     def _stop_lock_holder(self, waiting: TaskManager) -> None:
         """Stop a replica's old task if its manager waits for the new one, which needs its lock.
 
-        Managers before 0.5.0 do not know of the lock, and follow a start-first order.
+        Docker's managers do not know of the lock, and follow a start-first order.
         """
         holder = self._managers.get(TaskCondition.DATA_LOCKED.detail(waiting.status))
         if holder is None or not same_replica(waiting.task, holder.task):

@@ -95,7 +95,7 @@ class TaskWatch:
         async with AsyncExitStack() as watchers:
             await watchers.enter_async_context(background(self._follow_engine(controller)))
             if not (tasks.is_host_process(task) or self._record.status.HasField("build")):
-                # An older agent may have started the container.
+                # An earlier agent may have exited before it reported the build.
                 await watchers.enter_async_context(background(self._report_build(controller)))
             if _may_have_check(task):
                 await watchers.enter_async_context(background(self._follow_health(controller)))

@@ -1,4 +1,4 @@
-"""A roll's position and lock, stored as a SwarmKit resource, which every release can keep.
+"""A roll's position and lock, stored as a SwarmKit resource.
 
 The lock needs no clock. A client that finds it held marks it as challenged, and takes it over
 unless the holder clears that mark in time. A holder saves before each step, so one that was only

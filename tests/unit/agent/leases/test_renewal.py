@@ -150,9 +150,9 @@ async def test_task_does_not_start_without_a_manager(node):
         await node.acquire(leased_task(), 2)
 
 
-async def test_older_manager_is_named_as_the_obstacle(node):
+async def test_dockers_manager_is_named_as_the_obstacle(node):
     node.status = grpc.StatusCode.UNIMPLEMENTED
-    with pytest.raises(NotReadyError, match="upgrade the managers"):
+    with pytest.raises(NotReadyError, match="not Docker"):
         await node.acquire(leased_task())
 
 

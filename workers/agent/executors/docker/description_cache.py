@@ -2,7 +2,7 @@
 
 If a node stopped reporting its GPUs and labels during an engine restart, it would lose the running
 tasks that require them. They are therefore cached, even across agent restarts. Plugins are dropped
-after a minute without a response, so that older managers schedule new tasks elsewhere.
+after a minute without a response, so that managers schedule new tasks elsewhere.
 """
 
 import json

@@ -112,7 +112,7 @@ class LocalBuilds:
         return None
 
     async def describe(self, task: api.Task, container: str) -> api.TaskStatus.Build | None:
-        """Return the local build of a container, and keep it if an older agent has not."""
+        """Return the local build of a container, and make sure that it is kept."""
         if not _builds.is_movable(task.spec.container.image):
             return None
         with contextlib.suppress(ExecutorError):

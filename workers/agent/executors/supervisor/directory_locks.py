@@ -1,7 +1,7 @@
 """Give a replica's directories to one task at a time. See `swarmd.api.replicas.traits`.
 
 A program holds the lock from its start until supervisord reports that all of its processes have
-exited. Unlike a file lock, this outlasts the agent and covers programs that any release started.
+exited. Unlike a file lock, this outlasts the agent.
 """
 
 import contextlib

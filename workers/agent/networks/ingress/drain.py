@@ -100,7 +100,7 @@ async def wait_requests(
 ) -> str:
     """Wait for the proxy's requests to a withdrawn task, and describe any that are still open.
 
-    Each connection is one request. The proxy of 0.6.0 also has idle ones, but closes them in 3 s.
+    Each connection is one request.
     """
     seconds = domains.request_seconds(task)
     if not seconds or conditions.stop_reason(task.status) not in _PLANNED:

@@ -104,8 +104,8 @@ def _balancing_rules(published: PublishedPort, plan: Plan) -> Iterator[str]:
 def _replica_rules(published: PublishedPort) -> Iterator[str]:
     """Yield the rules for the proxy's connections to a particular task.
 
-    The IP ID of a forwarded SYN identifies the task. A node that no longer has it, or that runs
-    0.5.0, balances the connection as usual, so outdated rules never lead to another service.
+    The IP ID of a forwarded SYN identifies the task. A node that no longer has it balances the
+    connection as usual, so outdated rules never lead to another service.
     """
     reachable = dict(published.remote_nodes)
     for replica in published.replicas or ():

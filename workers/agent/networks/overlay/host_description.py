@@ -19,7 +19,7 @@ def plugins(state: HostState) -> Iterator[tuple[str, str]]:
     for route in _summarize_routes(state):
         yield networks.HOST_ROUTE, str(route)
     for address in sorted({*state.name_servers, *state.gateways}):
-        yield networks.HOST_ROUTE, f"{address}/32"  # older managers avoid routes too
+        yield networks.HOST_ROUTE, f"{address}/32"
     for block in _private_blocks(state):
         yield networks.HOST_BLOCK, str(block)
     sources = {

@@ -21,7 +21,7 @@ class SavedNode:
         self.node = saved if saved is not None and saved.id == node_id else api.Node(id=node_id)
         self.was_attached = bool(self.node.attachments) or file.exists()
         labels = self.node.spec.annotations.labels
-        if _JOINED not in labels:  # 0.2.0 joined every network
+        if _JOINED not in labels:  # Stored data: 0.2.0 joined every network
             labels[_JOINED] = " ".join(item.network.id for item in self.node.attachments)
 
     def update(self, node: api.Node) -> bool:

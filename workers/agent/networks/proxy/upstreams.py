@@ -127,7 +127,7 @@ def render(port: int, upstream: Upstream, included: Sequence[Directive]) -> str:
     """Return a service's relay. `included` has the include files of the sites that use it."""
     addresses = list_addresses(upstream.replicas, affinity=upstream.affinity)
     if not (upstream.replicas or upstream.affinity):
-        addresses = ["127.0.0.1"] * _ATTEMPTS  # A leader of 0.5.0 does not send the number.
+        addresses = ["127.0.0.1"] * _ATTEMPTS  # The stored sites of 0.5.0 lack the number.
     replicas = [f"server {address}:{port} fail_timeout=1s;" for address in addresses]
     backup = f"server 127.0.0.1:{port} max_fails=0 backup;"
     return _SERVICE.format(

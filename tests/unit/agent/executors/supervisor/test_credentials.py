@@ -195,7 +195,7 @@ def test_replace_does_not_follow_a_link_that_the_task_created(store, tmpfs):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="requires root")
-@pytest.mark.parametrize("has_acls", [True, False], ids=["acl", "owned-as-in-0.3.0"])
+@pytest.mark.parametrize("has_acls", [True, False], ids=["acl", "owned"])
 def test_replace_keeps_the_directory_and_its_permissions(store, tmpfs, monkeypatch, has_acls):
     def unsupported(*args):
         raise OSError(errno.ENOTSUP, "no ACLs")

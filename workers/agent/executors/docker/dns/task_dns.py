@@ -79,7 +79,7 @@ class TaskDns:
         return bool(self._overlays) and current.pid not in (0, self._redirected_pid)
 
     async def redirect(self, current: state.ContainerState) -> None:
-        """Redirect 127.0.0.11 in the current run, which an older release may have started."""
+        """Redirect 127.0.0.11 in the current run, which an earlier agent may have started."""
         if not self._is_registered:
             await self._register()
         with (
