@@ -1,17 +1,22 @@
 """`swarmd store`: inspect a manager's store without modifying it."""
 
 import asyncio
+import contextlib
+import copy
 import json
 import sys
 import time
 from base64 import b64encode
 from collections import Counter
+from collections.abc import Mapping, MutableSequence
 from pathlib import Path
 from random import SystemRandom
 from typing import Any, Final
 
 import click
+from google.protobuf import any_pb2
 from google.protobuf.json_format import MessageToDict
+from google.protobuf.message import DecodeError, Message
 from google.protobuf.text_format import MessageToString
 
 from swarmd.cli.node_report import is_locked
@@ -183,10 +188,26 @@ def object_(  # noqa: PLR0917
 
 def _format_object(kind: str, obj: Any, output_format: str) -> str:
     if output_format == "json":
-        record = MessageToDict(obj, preserving_proto_field_name=True)
-        return json.dumps({"kind": kind, "object": record})
+        return json.dumps({"kind": kind, "object": _to_json(obj)})
     text = MessageToString(obj, as_utf8=True, indent=2)
     return f"{kind} {{\n{text}}}"
+
+
+def _to_json(value: Any) -> Any:
+    """Return protobuf's JSON form. It has none for a payload of an unknown type, so use Base64."""
+    if isinstance(value, Mapping):
+        return {key: _to_json(item) for key, item in value.items()}
+    if not isinstance(value, Message):
+        return list(map(_to_json, value)) if isinstance(value, MutableSequence) else value
+    with contextlib.suppress(TypeError, DecodeError):
+        return MessageToDict(value, preserving_proto_field_name=True)
+    if isinstance(value, any_pb2.Any):
+        return {"@type": value.type_url, "value": b64encode(value.value).decode()}
+    nested = {field.name: item for field, item in value.ListFields() if field.message_type}
+    rest = copy.deepcopy(value)
+    for name in nested:
+        rest.ClearField(name)
+    return _to_json(rest) | _to_json(nested)
 
 
 def _format_unknown(row: Row, output_format: str, *, redact: bool) -> str:

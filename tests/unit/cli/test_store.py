@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from swarmd import api
 from swarmd.cli.restore import restore
 from swarmd.cli.store import store
 from swarmd.errors import ExitStatus
@@ -75,6 +76,20 @@ def test_unknown_kind_is_counted_and_dumped_raw(state_dir: StateDir) -> None:
     assert 'sidecar {\n  id: "s1"\n  data: "REDACTED"\n}' in run(state_dir, "dump").stdout
     line = run(state_dir, "dump", "--format=json", "--redact=false").stdout.splitlines()[-1]
     assert {"kind": "sidecar", "object": {"id": "s1", "data": "aGlkZGVu"}} == json.loads(line)
+
+
+def test_payload_of_an_unknown_type_is_dumped_raw(state_dir: StateDir) -> None:
+    payload = {"type_url": "swarmd.roll/1", "value": b"{}"}
+    resource = api.Resource(id="r1", kind="note", payload=payload)
+    service = api.Service(id="s1", spec={"task": {"generic": {"payload": payload}}})
+    for kind, obj in (("resource", resource), ("service", service)):
+        asyncio.run(commit(state_dir, Row(kind, obj.id, 1, obj.SerializeToString())))
+    result = run(state_dir, "dump", "--format=json")
+    assert ExitStatus.CLEAN == result.exit_code, result.exception
+    dumped = {row["kind"]: row["object"] for row in map(json.loads, result.stdout.splitlines())}
+    raw = {"@type": "swarmd.roll/1", "value": "e30="}
+    assert ("note", raw) == (dumped["resource"]["kind"], dumped["resource"]["payload"])
+    assert raw == dumped["service"]["spec"]["task"]["generic"]["payload"]
 
 
 @pytest.mark.parametrize("args", [("check",), ("dump",), ("object", "secret", "key")])
