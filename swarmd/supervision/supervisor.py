@@ -191,9 +191,6 @@ class Supervisor:
         if exit_info.refused and not (exit_info.transient and self._may_wait()):
             self._record_exit(Event.REFUSED, exit_info)
             msg = f"{name} cannot boot: {exit_info.reason or exit_info.text}"
-            if self._version_differs:
-                message = f"{msg} (its version differs from the parent's: a restart may help)"
-                raise WorkerFatalError(message)
             raise WorkerRefusedError(msg)
         self._record_exit(Event.EXITED, exit_info)
         delay = self._restart_delay(exit_info)

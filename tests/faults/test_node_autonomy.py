@@ -16,11 +16,10 @@ from tests.support.consistency.quorum import manager_cluster, skip_reason
 from tests.support.network.networks import NetNode, lan
 from tests.support.nodes.cluster import RealNode, wait
 from tests.support.paths import ROOT
-from tests.support.versions.releases import UpgradableNode, check_out, install_release
+from tests.support.versions.releases import LAST_RELEASE, UpgradableNode, check_out, install_release
 
 pytestmark = pytest.mark.timeout(240)
 
-RELEASE_0_2_0 = "1ac778c"
 
 SERVER = """
 import os, socket
@@ -111,7 +110,7 @@ def test_locked_manager_without_quorum_starts_its_tasks_once_unlocked(tmp_path):
 
 
 def test_previous_release_accepts_local_restarts_and_shutdowns(tmp_path):
-    old = install_release(check_out(RELEASE_0_2_0, tmp_path / "source"), tmp_path / "old")
+    old = install_release(check_out(LAST_RELEASE, tmp_path / "source"), tmp_path / "old")
     new = install_release(ROOT, tmp_path / "new")
     with UpgradableNode() as manager, UpgradableNode() as worker:
         manager.use(old)

@@ -4,6 +4,7 @@ import sys
 
 import pytest
 
+from swarmd.state.state_dir import StateDir
 from tests.support.manual.advice import follow
 from tests.support.nodes.cluster import wait
 from tests.support.versions.releases import RELEASES, check_out, install_release
@@ -52,7 +53,10 @@ def expected_stops(host):
 
 
 def multiply(host, methods):
-    """Start 0.6.0 in each way, and return the events of a stop in the right order."""
+    """Start 0.6.0 in each way, and return the events of a stop in the right order.
+
+    That release starts another copy each time, which no later one does.
+    """
     host.use(install_release(check_out(RELEASES["0.6.0"], host.root / "source"), host.root / "old"))
     host.begin(methods[0])
     deploy(host)
@@ -67,6 +71,13 @@ def multiply(host, methods):
     return stops
 
 
+def end_without_report(host):
+    """Switch to this release, which would refuse the programs if the report named 0.6.0."""
+    host.end()
+    StateDir(host.state_dir).node_report.unlink()
+    host.use(host.latest)
+
+
 @pytest.mark.parametrize(
     "starts", ["run start start", "start run start", "start run run", "start run start run"]
 )
@@ -74,8 +85,7 @@ def test_doubled_programs_stop_newest_first(host, starts):
     *earlier, last = starts.split()
     stops = multiply(host, earlier)
     single = start_program(host, "single")
-    host.end()
-    host.use(host.latest)
+    end_without_report(host)
     host.begin(last)
     assert take_events(host, len(stops) + 2)[:-2] == stops
     assert set(host.settled().values()) == {single, *copies(host, "db"), *copies(host, "app")}
@@ -88,8 +98,8 @@ def test_doubled_programs_stop_newest_first(host, starts):
 def test_copy_of_a_removed_program_is_stopped(host):
     multiply(host, ["run", "start"])
     host.succeed("rm", "app", "db")
-    host.use(host.latest)
-    host.succeed("restart")
+    end_without_report(host)
+    host.begin("start")
     wait(lambda: not (copies(host, "app") or copies(host, "db")), "the first copies to stop")
 
 

@@ -9,13 +9,10 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
 from tests.support.host.ports import free_port
 from tests.support.nodes.cluster import wait
 from tests.support.nodes.sandbox import SECONDS, Service, ctl
-from tests.support.paths import ROOT
-from tests.support.versions.releases import UpgradableNode, check_out, install_release
 
 START_FIRST = ("--update-order=start-first", "--update-monitor=100ms")
 RECORDER = """cd "$DATA_DIRECTORY"
@@ -88,33 +85,6 @@ def test_shared_data_allows_start_first(node, create):
     ctl(node, "service", "update", "--env-add=STARTS=2", service.id)
     node.settled(service.id)
     assert ["start", "start", "stop"] == events.read_text().split()
-
-
-def test_upgraded_worker_locks_with_an_older_manager_and_without_one(area, tmp_path):
-    release = install_release(check_out("0b20e5c0", tmp_path / "source"), tmp_path / "old")
-    with UpgradableNode() as manager:
-        manager.use(release)
-        manager.run()
-        token = ctl(manager, "cluster", "join-token", "--quiet", "worker").strip()
-        join = ("--join-addr", manager.remote, "--join-token", token)
-        with UpgradableNode(*join, state_dir=area / "state") as worker:
-            worker.use(release)
-            process = worker.run()
-            flags = ("--sandbox", "--data-directory", "--constraint=node.role==worker")
-            service = Service(manager, *flags, *START_FIRST, command=COMMAND)
-            directory = data_directory(service)
-            process.terminate()
-            worker.wait_exit()
-            worker.use(install_release(ROOT, tmp_path / "new"))
-            worker.run()
-            ctl(manager, "service", "update", "--env-add=A=1", service.id)
-            manager.settled(service.id)
-            (task,) = filter(tasks.is_wanted, manager.tasks(service.id))
-            assert ["A=1"] == task.spec.container.env
-            assert_handovers(directory, 1)
-            manager.kill_all()
-            os.kill(task.status.container.pid, signal.SIGTERM)
-            assert_handovers(directory, 2)
 
 
 def test_postgresql_keeps_its_committed_rows_through_a_start_first_update(node, create):

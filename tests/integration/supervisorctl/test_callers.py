@@ -15,6 +15,7 @@ from tests.support.host.ports import free_port
 from tests.support.nodes.cluster import RealNode, wait
 from tests.support.paths import ROOT
 from tests.support.versions.releases import (
+    LAST_RELEASE,
     RELEASES,
     UpgradableNode,
     check_out,
@@ -205,6 +206,8 @@ def test_old_plugin_still_stops_the_program(tmp_path):
         source = check_out(RELEASES["0.6.0"], tmp_path / "source")
         node.use(install_release(source, tmp_path / "old"))
         node.start()
+        source = check_out(LAST_RELEASE, tmp_path / "last-source")
+        switch_release(node, install_release(source, tmp_path / "last"))
         switch_release(node, install_release(ROOT, tmp_path / "new"))
         prepare(site := Site(node))
         site.deploy()

@@ -379,13 +379,3 @@ async def test_silent_exit_is_diagnosed(harness):
 async def test_child_version_is_recorded(harness):
     (await harness.child()).emit(Alive("0.9"))
     assert "0.9" == harness.state.version
-
-
-async def test_version_mismatch_allows_a_node_restart(harness):
-    """After a downgrade to 0.1.0, restarting the node provides a matching parent."""
-    child = await harness.child(ready=False)
-    child.emit(Alive())
-    child.emit(Failed("not this version's configuration", cannot_boot=True))
-    child.exit(78)
-    with pytest.raises(WorkerFatalError, match="a restart may help"):
-        await harness.task
