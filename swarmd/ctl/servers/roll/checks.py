@@ -46,7 +46,7 @@ def find_version_gaps(members: Iterable[api.Node], version: str) -> Iterator[str
             if nodes.is_outdated(node):
                 yield (
                     f"{name} runs a swarmd before {OLDEST_LIVE}: roll to {OLDEST_LIVE} first, or"
-                    " run `swarmd stop --tasks` there, upgrade it and run `swarmd start`"
+                    " run `swarmd stop --tasks` on all such nodes before you upgrade them"
                 )
             elif version and is_older(plugin, OLDEST_PLUGIN):
                 yield (

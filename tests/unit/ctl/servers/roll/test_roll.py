@@ -1,9 +1,13 @@
 """The decisions of `swarmctl node roll`. tests/packages/rolls runs it on servers."""
 
+from unittest.mock import AsyncMock
+
 import pytest
 
 from swarmd import api
 from swarmd.api.conditions import NodeCondition
+from swarmd.api.protos.data_pb2 import DataDirectory
+from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.scheduling import pairs
 from swarmd.api.scheduling.node_problems import PENDING_RESTART
@@ -125,6 +129,28 @@ def test_cluster_spans_one_version(version, refused):
     members[3].description.engine.plugins.add(type=PENDING_RESTART, name="0.6.0")
     lines = checks.find_version_gaps(members, version)
     assert [line.split()[0] for line in lines] == refused.split()
+
+
+@pytest.mark.parametrize(
+    ("command", "installed", "reasons"),
+    [
+        ("apt install swarmd=0.8.0", "0.9.0", ["is moving", "is running"]),
+        ("./install", "0.7.0", ["0.7.0 is too old", "is moving", "is running"]),
+        ("swarmd restart", "0.9.0", []),
+    ],
+)
+async def test_going_back_waits_for_unfinished_operations(command, installed, reasons):
+    control = AsyncMock()
+    control.ca.GetUnlockKey.return_value = api.GetUnlockKeyResponse()
+    control.data.ListData.return_value.directories = [
+        DataDirectory(state=state) for state in ("moving", "current")
+    ]
+    control.deployments.ListDeployments.return_value.deployments = [
+        Deployment(state=state) for state in (Deployment.RUNNING, Deployment.FAILED)
+    ]
+    server = NodeHost(None, "a", "boot", installed, "0.9.0", is_unit_disabled=False)
+    lines = await checks.find_obstacles(control, Job(command), [(worker("a"), server)])
+    assert all(reason in line for reason, line in zip(reasons, lines, strict=True))
 
 
 def test_versions_compare_as_numbers():
