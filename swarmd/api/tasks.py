@@ -207,19 +207,6 @@ def has_started(task: api.Task) -> bool:
     return task.status.state in _STARTED or was_stopped_by_shutdown(task)
 
 
-def cannot_move(task: api.Task) -> bool:
-    """Return whether a replacement for this task can only run on the same node."""
-    is_global = belongs_to_service(task) and not belongs_to_job(task) and task.slot == 0
-    return is_global or is_pinned(task)
-
-
-def is_pinned(task: api.Task) -> bool:
-    """Return whether `swarmd.pin` or a constraint ties the task to a single node."""
-    from swarmd.api.settings import options  # noqa: PLC0415 - listings do not need it
-
-    return options.of_task(task).pin or bool(node_constraint(task.spec))
-
-
 def node_constraint(spec: api.TaskSpec) -> str:
     """Return the constraint that names a single node, or "" if there is none."""
     for expression in spec.placement.constraints:

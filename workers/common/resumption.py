@@ -3,13 +3,14 @@
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.replicas import traits
+from swarmd.api.scheduling import mobility
 from swarmd.api.settings import options
 from swarmd.api.settings.option_types import NodeLoss
 
 
 def may_resume(task: api.Task) -> bool:
     """Return whether the task cannot have moved, or its policy lets it run on two nodes."""
-    if tasks.cannot_move(task):
+    if mobility.cannot_move(task):
         return True
     is_replica = tasks.belongs_to_service(task) and not tasks.belongs_to_job(task)
     has_volume = any(mount.type == mount.CLUSTER for mount in task.spec.container.mounts)

@@ -5,7 +5,7 @@ import pytest
 from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.api.lifecycle import task_restarts
-from swarmd.api.scheduling import node_problems
+from swarmd.api.scheduling import mobility, node_problems
 from tests.unit.manager.control_plane import (
     ControlPlane,
     State,
@@ -160,7 +160,7 @@ async def test_pinning_a_running_service_keeps_its_task(plane):
     db = await deploy_on_busy_node(plane, service())
     await plane.update(db, lambda spec: spec.annotations.labels.update(PIN))
     (task,) = plane.tasks(db)
-    assert tasks.cannot_move(task)
+    assert mobility.cannot_move(task)
     assert [pin.node_id for pin in plane.store.view().pins.find()] == ["a"]
 
 

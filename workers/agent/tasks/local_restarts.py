@@ -26,6 +26,7 @@ from swarmd.api import conditions, defaults, tasks, times
 from swarmd.api.lifecycle import node_loss, task_restarts
 from swarmd.api.lifecycle.dependencies import Condition, describe_unmet
 from swarmd.api.replicas import failures as task_failures
+from swarmd.api.scheduling import mobility
 from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
@@ -133,7 +134,7 @@ class LocalRestarts:
         if not manager.should_run or node_loss.lease_seconds(manager.task):
             return
         task = manager.snapshot()
-        is_local = tasks.cannot_move(task) or TaskLabel.AWAITS_BOOT.read(task)
+        is_local = mobility.cannot_move(task) or TaskLabel.AWAITS_BOOT.read(task)
         if tasks.belongs_to_job(task) and not is_local:
             return  # another node may already have completed it
         history = self._histories.setdefault(task.id, _History())
@@ -160,7 +161,7 @@ class LocalRestarts:
         """Return whether the task must wait, because a manager may move or replace it."""
         if task.id not in self._from_previous_boot or self._contact.has_connected:
             return False
-        if tasks.cannot_move(task):
+        if mobility.cannot_move(task):
             return self._expects_own_manager()
         return self._expects_manager() or not (self._is_alone or may_resume(task))
 
@@ -367,7 +368,7 @@ def _predecessor(task: api.Task, managers: Iterable[TaskManager]) -> TaskManager
     # An older entry is only history: the slot may have run on another node since then.
     retired_at = times.seconds(previous.task.meta.updated_at)
     is_direct = retired_at >= tasks.created(task) - _SAME_COMMIT_SECONDS
-    return previous if is_direct or tasks.cannot_move(task) else None
+    return previous if is_direct or mobility.cannot_move(task) else None
 
 
 def _attempts(task: api.Task, history: _History) -> int:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from swarmd import api
 from swarmd.api import defaults
 from swarmd.api.display.words import counted
-from swarmd.api.tasks import is_pinned
+from swarmd.api.scheduling.mobility import is_pinned
 from swarmd.ctl.client.resolve import display_name
 from swarmd.ctl.command_line.warning import format_warning
 from swarmd.ctl.output.table import printable
