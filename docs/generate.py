@@ -13,17 +13,17 @@ import click
 from prometheus_client.core import Metric
 
 from docs import stack_schema
-from swarmd.api import labels
-from swarmd.api.replicas import overlap, state, summary
-from swarmd.api.settings import spec_defaults
-from swarmd.api.settings.options import OPTIONS, Option, Scope
-from swarmd.api.settings.spec_defaults import Source
 from swarmd.cli.chaos import chaos
 from swarmd.cli.main import main as swarmd
 from swarmd.cli.run import run
 from swarmd.common.clock import SystemClock
 from swarmd.config import DEFAULT_QUOTA_BYTES
 from swarmd.ctl.main import main as swarmctl
+from swarmd.rules import labels
+from swarmd.rules.replicas import overlap, state, summary
+from swarmd.rules.settings import spec_defaults
+from swarmd.rules.settings.options import OPTIONS, Option, Scope
+from swarmd.rules.settings.spec_defaults import Source
 from swarmd.store import Store
 from swarmd.store.memory import MemoryBackend
 from swarmd.store.quota import QuotaUsage

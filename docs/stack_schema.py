@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from swarmd.api import times
-from swarmd.api.settings import option_types
-from swarmd.api.settings.option_types import OptionType
 from swarmd.ctl.compose import schema, service_options, validators
+from swarmd.rules.settings import option_types
+from swarmd.rules.settings.option_types import OptionType
 
 Schema = dict[str, Any]
 

@@ -18,12 +18,12 @@ from swarmd import api
 from swarmd.api import networks, nodes, services, tasks
 from swarmd.api.protos.import_plan_pb2 import ImportPlan, ImportPlanRequest
 from swarmd.api.protos.maintenance_pb2 import TaskChange
-from swarmd.api.scheduling import pairs
-from swarmd.api.scheduling.engines import EngineKind
-from swarmd.api.settings import kinds
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock, SystemClock
 from swarmd.errors import SwarmError
+from swarmd.rules.scheduling import pairs
+from swarmd.rules.scheduling.engines import EngineKind
+from swarmd.rules.settings import kinds
 from swarmd.store import ReadTx, Store, WriteTx, by
 from swarmd.store.memory import MemoryBackend
 from swarmd.store.snapshot import import_snapshot

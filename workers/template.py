@@ -25,10 +25,10 @@ from swarmd.system.processes import proc_stat
 # only one of them uses would also take memory in the other.
 COMMON_MODULES: Final = (
     "sqlite3",
-    "swarmd.api.networking.domains",
-    "swarmd.api.replicas.messages",
-    "swarmd.api.replicas.overlap",
-    "swarmd.api.templates.container",
+    "swarmd.rules.networking.domains",
+    "swarmd.rules.replicas.messages",
+    "swarmd.rules.replicas.overlap",
+    "swarmd.rules.templates.container",
     "swarmd.features.artifacts.incoming",
     "swarmd.features.csi.driver",
     "swarmd.rpc.channel",

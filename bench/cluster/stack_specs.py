@@ -14,11 +14,11 @@ import click
 
 from bench.harness.figures import Figure, show
 from swarmd import api
-from swarmd.api import labels
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.common import ids
 from swarmd.common.clock import SystemClock
+from swarmd.rules import labels
 from swarmd.store import Store, WriteTx, by
 from swarmd.store.memory import MemoryBackend
 from workers.manager.control import service_writes

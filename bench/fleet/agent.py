@@ -13,11 +13,11 @@ from bench.fleet.behaviour import Behaviour, Step, plan_steps
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherStub
-from swarmd.api.scheduling import vitals
 from swarmd.common.backoff import Backoff
 from swarmd.common.concurrency import run_in_task
 from swarmd.common.logs import fields, get_logger
 from swarmd.rpc.channel import dial_manager
+from swarmd.rules.scheduling import vitals
 from swarmd.security.certificates import NodeCertificates
 
 log = get_logger(__name__)

@@ -20,7 +20,7 @@ import psutil
 
 from bench.harness.daemon import TIMEOUT
 from bench.supervisord.managers import SLEEP, Manager, Program, cpu_seconds
-from swarmd.api.lifecycle import task_restarts
+from swarmd.rules.lifecycle import task_restarts
 
 PIPE: Final = "started"
 _REPORT: Final = f"echo >{PIPE}"

@@ -12,7 +12,7 @@ import psutil
 
 from bench.harness.daemon import TIMEOUT
 from bench.supervisord.managers import Manager, Program, Swarmd, running_supervisord, running_swarmd
-from swarmd.api.lifecycle import task_restarts
+from swarmd.rules.lifecycle import task_restarts
 
 _PORT: Final = 8080
 _SERVER: Final = f"exec busybox httpd -f -vv -p ${{PORT:-{_PORT}}} 2>>requests"

@@ -37,7 +37,7 @@ from bench.supervisord.managers import (
     program_processes,
     run,
 )
-from swarmd.api.lifecycle import task_restarts
+from swarmd.rules.lifecycle import task_restarts
 from tests.support.host.ports import free_port
 from tests.support.paths import ROOT
 

@@ -5,9 +5,8 @@ from enum import StrEnum
 from typing import Final
 
 from swarmd import api
-from swarmd.api import conditions, networks, times
+from swarmd.api import conditions, images, networks, times
 from swarmd.api.conditions import StopReason, TaskCondition
-from swarmd.api.runtime import images
 from swarmd.api.task_labels import TaskLabel
 
 # Cached because each enum lookup costs about a microsecond, and these functions are hot.

@@ -10,12 +10,12 @@ import grpc
 
 from swarmd.api.conditions import NodeCondition
 from swarmd.api.protos.maintenance_pb2 import Holding
-from swarmd.api.replicas import traits
 from swarmd.cli.node_report import NodeReport
 from swarmd.common.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.rpc import holdings
 from swarmd.rpc.channel import dial_control, dial_manager
+from swarmd.rules.replicas import traits
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state import peers_file
 from swarmd.state.artifact_dirs import ArtifactDirs

@@ -59,8 +59,8 @@ def _select(programs: Sequence[Program], names: Sequence[str]) -> tuple[Fields, 
     if not names:
         return {"programs": [program.fields for program in programs]}, []
     from swarmd import api  # noqa: PLC0415 - loads protobuf
-    from swarmd.api import labels, supervisor_programs  # noqa: PLC0415
-    from swarmd.api.program_names import Names  # noqa: PLC0415
+    from swarmd.rules import labels, supervisor_programs  # noqa: PLC0415
+    from swarmd.rules.program_names import Names  # noqa: PLC0415
 
     by_id, members = {program.state.service_id: program for program in programs}, []
     for service_id, program in by_id.items():

@@ -17,7 +17,6 @@ from swarmd import api
 from swarmd.api.conditions import NodeCondition
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.api.protos.maintenance_pb2 import Holding
-from swarmd.api.scheduling import pairs
 from swarmd.cli import local_holdings, preflight
 from swarmd.cli import supervisord as sv
 from swarmd.cli.containers import clean_up_containers, remove_networks
@@ -44,6 +43,7 @@ from swarmd.launcher import python_command
 from swarmd.rpc import holdings
 from swarmd.rpc.channel import dial_control, fetch_identity
 from swarmd.rpc.updates import update_object
+from swarmd.rules.scheduling import pairs
 from swarmd.security import join_tokens
 from swarmd.security.certificates import BadCertificateError, parse_chain, parse_identity
 from swarmd.security.identity import MANAGER, WORKER, Identity

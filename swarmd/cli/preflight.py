@@ -167,7 +167,7 @@ def check_values(config: NodeConfig) -> None:
     _check_socket_path(str(config.listen_control_api))
     _check_group(config.control_group)
     if text := config.generic_node_resources:
-        from swarmd.api.scheduling import resources  # noqa: PLC0415 - loads protobuf
+        from swarmd.rules.scheduling import resources  # noqa: PLC0415 - loads protobuf
 
         try:
             resources.parse(text)

@@ -16,8 +16,6 @@ import click
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.display.words import counted
-from swarmd.api.releases import upload_copies
 from swarmd.cli.failures import report_failures
 from swarmd.cli.lifecycle import count_tasks
 from swarmd.cli.membership import membership
@@ -29,6 +27,8 @@ from swarmd.errors import PermissionDeniedError
 from swarmd.node.lock import hold_lock
 from swarmd.rpc.channel import fetch_identity
 from swarmd.rpc.sockets import is_local_address, split_host_port
+from swarmd.rules.display.words import counted
+from swarmd.rules.releases import upload_copies
 from swarmd.security import recovery_key
 from swarmd.security.backup_format import BackupHeader, SecretKind, encode_passphrase
 from swarmd.state.artifact_dirs import ArtifactDirs

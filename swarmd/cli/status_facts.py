@@ -16,9 +16,7 @@ import grpc
 from google.protobuf.json_format import ParseDict
 
 from swarmd import api
-from swarmd.api.display import absences
 from swarmd.api.enums import enum_name
-from swarmd.api.lifecycle import breakers
 from swarmd.api.protos import states_pb2
 from swarmd.api.protos.condition_pb2 import GetConditionRequest
 from swarmd.api.protos.condition_pb2_grpc import ConditionStub
@@ -38,6 +36,8 @@ from swarmd.errors import SwarmError, UnavailableError
 from swarmd.features.nginx_program import find_listening_master
 from swarmd.features.task_usage import Usage, UsageReader
 from swarmd.rpc.channel import dial_control
+from swarmd.rules.display import absences
+from swarmd.rules.lifecycle import breakers
 from swarmd.state.state_dir import StateDir
 
 _API_SECONDS: Final = 2.0

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar
 
 Fields = dict[str, Any]
-"""A message in the form of `swarmd.api.json_form`, which omits default values."""
+"""A message in the form of `swarmd.rules.json_form`, which omits default values."""
 
 
 class Message:

@@ -9,7 +9,8 @@ import click
 from google.protobuf.duration_pb2 import Duration
 
 from swarmd import api
-from swarmd.api import sizes, times
+from swarmd.api import times
+from swarmd.rules import sizes
 
 _PAIR: Final = re.compile(r"\s*[^\s=]+=")
 _PLAIN_PAIR: Final = re.compile(r'[^\s="]+=[^="\r\n]*')

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels
-from swarmd.api.runtime import anonymous_volumes
+from swarmd.rules import labels
+from swarmd.rules.runtime import anonymous_volumes
 
 _MAX_VOLUMES: Final = 1000
 

@@ -10,9 +10,9 @@ from typing import Final
 
 import psutil
 
-from swarmd.api.networking.proxy_settings import MIN_NGINX, PORTS
-from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.errors import SwarmError
+from swarmd.rules.networking.proxy_settings import MIN_NGINX, PORTS
+from swarmd.rules.runtime.host_tasks import DEFAULT_PATH
 from swarmd.system.network.proc_sockets import bound_sockets, open_files
 from swarmd.system.network.socket_owners import find_owners
 

@@ -6,9 +6,9 @@ from contextlib import asynccontextmanager
 from grpc import aio
 
 from swarmd.api.protos.exec_pb2 import ExecInput, ExecOutput, ExecRequest, TerminalSize
-from swarmd.api.runtime import exec_requests
 from swarmd.errors import UnavailableError
 from swarmd.rpc.node_calls import NodeStream, decode, open_call
+from swarmd.rules.runtime import exec_requests
 
 
 class RemoteCommand:

@@ -13,11 +13,11 @@ from grpc import aio
 from swarmd.api.protos.artifacts_pb2 import UploadCopy
 from swarmd.api.protos.maintenance_pb2 import Holding, ListHoldingsRequest
 from swarmd.api.protos.maintenance_pb2_grpc import MaintenanceStub
-from swarmd.api.releases import upload_copies
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.rpc.lists import call_with_retry
 from swarmd.rpc.uploads import list_uploads
+from swarmd.rules.releases import upload_copies
 
 DATA: Final = (Holding.DATA_DIRECTORY, Holding.LOCAL_DATA, Holding.UNUSED_DATA)
 """The kinds that are an application's files."""

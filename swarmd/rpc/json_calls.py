@@ -15,7 +15,6 @@ from typing import Any, Final
 from google.protobuf import descriptor_pool, json_format
 from google.protobuf.message_factory import GetMessageClass
 
-from swarmd.api import json_form
 from swarmd.errors import InvalidArgumentError, Status, UnimplementedError
 from swarmd.rpc import headers, origin
 from swarmd.rpc.budgets import UNARY, Account
@@ -24,6 +23,7 @@ from swarmd.rpc.http2.connection import Limits
 from swarmd.rpc.http2.frames import ProtocolError
 from swarmd.rpc.http2.stream import Stream
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
+from swarmd.rules import json_form
 from swarmd.security.identity import Peer
 
 PREFACE: Final = b"{"

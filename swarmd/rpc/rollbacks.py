@@ -4,9 +4,9 @@ from typing import Any
 
 from swarmd import api
 from swarmd.api.protos.revisions_pb2 import ListRevisionsRequest, RestoreServiceRequest
-from swarmd.api.releases import revisions, rollbacks
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc.updates import Call, update_object
+from swarmd.rules.releases import revisions, rollbacks
 
 
 async def find_target(releases: Any, service: api.Service) -> rollbacks.Target:

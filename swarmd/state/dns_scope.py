@@ -3,7 +3,8 @@
 from dataclasses import replace
 
 from swarmd import api
-from swarmd.api import labels, networks
+from swarmd.api import networks
+from swarmd.rules import labels
 from swarmd.state.dns_clients import DnsClient
 
 

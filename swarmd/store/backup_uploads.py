@@ -6,8 +6,8 @@ from itertools import groupby
 from pathlib import Path
 
 from swarmd.api.protos.backup_pb2 import UploadChunk
-from swarmd.api.releases.artifact_sources import DIGEST
 from swarmd.features.artifacts.incoming import IncomingFile
+from swarmd.rules.releases.artifact_sources import DIGEST
 from swarmd.security.backup_format import corrupt_backup_error
 from swarmd.state.state_dir import PRIVATE_DIR
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from swarmd import api
-from swarmd.api import defaults
+from swarmd.rules import defaults
 from swarmd.security.certificates import BadCertificateError
 from swarmd.security.root_ca import get_signer
 from swarmd.store.backend import Row, Snapshot, corrupt_store_error

@@ -9,7 +9,7 @@ A query is plain data. `find_ids` runs it against a table, and `matches` tests a
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from swarmd.api.networking import network_addresses
+from swarmd.rules.networking import network_addresses
 from swarmd.store.tables import Key, Kind, M, StoreObject, Table
 
 

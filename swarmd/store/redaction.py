@@ -11,8 +11,8 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.proxy_pb2 import ProxySettings
 from swarmd.api.protos.revisions_pb2 import StackHistory
 from swarmd.api.protos.settings_pb2 import Setting
-from swarmd.api.settings import options
 from swarmd.common import masking
+from swarmd.rules.settings import options
 
 REDACTED: Final = "REDACTED"
 _FREE_TEXT: Final = frozenset(

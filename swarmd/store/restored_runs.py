@@ -12,11 +12,11 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.jobs import runs, schedules
-from swarmd.api.jobs.schedules import Missed
-from swarmd.api.lifecycle import stopping, task_restarts
-from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.jobs import runs, schedules
+from swarmd.rules.jobs.schedules import Missed
+from swarmd.rules.lifecycle import stopping, task_restarts
+from swarmd.rules.settings import options
 
 _UNKNOWN: Final = "outcome unknown: the cluster was restored from a backup"
 

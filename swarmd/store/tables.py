@@ -14,8 +14,6 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 from sortedcontainers import SortedList
 
 from swarmd import api
-from swarmd.api.labels import DATA_NAME, DEPENDS_ON, DOMAIN_CERTIFICATE, DOMAINS
-from swarmd.api.networking import network_addresses
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.condition_pb2 import LastBackup
@@ -33,6 +31,8 @@ from swarmd.api.protos.states_pb2 import ServiceRecord
 from swarmd.api.protos.stats_pb2 import JobSuccess
 from swarmd.api.tasks import is_serving
 from swarmd.common.concurrency import iter_cooperatively
+from swarmd.rules.labels import DATA_NAME, DEPENDS_ON, DOMAIN_CERTIFICATE, DOMAINS
+from swarmd.rules.networking import network_addresses
 
 Key = str | int | tuple[str, int]
 Keys = tuple[Key, ...]

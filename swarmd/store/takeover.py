@@ -20,17 +20,18 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple, TypeVar
 
 from swarmd import api
-from swarmd.api import defaults, labels, nodes, tasks, times
+from swarmd.api import nodes, tasks, times
 from swarmd.api.nodes import manager_node
 from swarmd.api.protos.data_pb2 import DataStamp, ReplicaData
 from swarmd.api.protos.node_loss_pb2 import Lease
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.protos.revisions_pb2 import Revision
-from swarmd.api.replicas.sources import by_service
-from swarmd.api.runtime import data_stamps, replica_data
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.errors import CorruptStateError
+from swarmd.rules import defaults, labels
+from swarmd.rules.replicas.sources import by_service
+from swarmd.rules.runtime import data_stamps, replica_data
+from swarmd.rules.settings import options
 from swarmd.store import restored_runs
 from swarmd.store.backend import Row, Snapshot
 from swarmd.store.rows import decode_row, is_known

@@ -10,7 +10,6 @@ from types import CoroutineType
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from swarmd import api
-from swarmd.api import defaults
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.condition_pb2 import LastBackup
@@ -26,7 +25,6 @@ from swarmd.api.protos.revisions_pb2 import Revision, StackHistory
 from swarmd.api.protos.settings_pb2 import Setting
 from swarmd.api.protos.states_pb2 import ServiceRecord
 from swarmd.api.protos.stats_pb2 import JobSuccess
-from swarmd.api.settings import kinds
 from swarmd.errors import (
     AlreadyExistsError,
     NameConflictError,
@@ -34,6 +32,8 @@ from swarmd.errors import (
     OutOfSequenceError,
     TooLargeError,
 )
+from swarmd.rules import defaults
+from swarmd.rules.settings import kinds
 from swarmd.store import queries
 from swarmd.store.backend import Row
 from swarmd.store.events import AnyChange, Created, Deleted, Updated

@@ -21,7 +21,7 @@ import psutil
 from grpc import aio
 
 from swarmd import api
-from swarmd.api import labels, tasks
+from swarmd.api import tasks
 from swarmd.common.concurrency import first_of, time_limit
 from swarmd.ctl.client.connection import Control, connect
 from swarmd.ctl.client.resolve import list_named, list_stack_objects, list_tasks
@@ -29,6 +29,7 @@ from swarmd.ctl.settings import Settings
 from swarmd.ctl.supervisord.settings import EndpointSettings
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.rpc.errors import from_rpc_error
+from swarmd.rules import labels
 from swarmd.state.mirror import read_report
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_file import read_tasks

@@ -12,11 +12,11 @@ from typing import Any
 
 import click
 
-from swarmd.api.runtime import capabilities
 from swarmd.ctl.supervisord import unit_paths, unit_settings
 from swarmd.ctl.supervisord.checks import Checks
 from swarmd.ctl.supervisord.settings import EndpointSettings, find_group, find_user
 from swarmd.ctl.supervisord.unit_paths import Use
+from swarmd.rules.runtime import capabilities
 from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import StateDir
 from swarmd.state.unit_view import UnitView

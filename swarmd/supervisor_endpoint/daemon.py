@@ -18,14 +18,14 @@ from supervisor.states import SupervisorStates
 from supervisor.supervisord import Supervisor
 
 from swarmd import api
-from swarmd.api import defaults, labels, supervisor_programs
-from swarmd.api.lifecycle import stopping
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.supervisord import log_files, operations, programs, unit_settings
 from swarmd.ctl.supervisord.checks import Checks
 from swarmd.ctl.supervisord.settings import EndpointSettings, find_user
 from swarmd.ctl.supervisord.source import Source
 from swarmd.errors import SwarmError
+from swarmd.rules import defaults, labels, supervisor_programs
+from swarmd.rules.lifecycle import stopping
 from swarmd.state.stack_gates import Phase
 from swarmd.state.stack_units import StackUnit
 from swarmd.supervisor_endpoint import callers, limits

@@ -10,11 +10,12 @@ from supervisor import events
 from supervisor.process import ProcessGroup
 
 from swarmd import api
-from swarmd.api import supervisor_programs, tasks
-from swarmd.api.lifecycle import stopping
-from swarmd.api.replicas import slots
-from swarmd.api.replicas.state import Replica
+from swarmd.api import tasks
 from swarmd.ctl.supervisord import programs
+from swarmd.rules import supervisor_programs
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.replicas import slots
+from swarmd.rules.replicas.state import Replica
 from swarmd.supervisor_endpoint.cluster import Cluster
 from swarmd.supervisor_endpoint.process import Process
 

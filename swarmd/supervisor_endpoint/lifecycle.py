@@ -15,12 +15,12 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from swarmd.api import supervisor_programs
-from swarmd.api.lifecycle import stopping
 from swarmd.ctl.supervisord import operations, predecessor, unit
 from swarmd.ctl.supervisord.settings import EndpointSettings
 from swarmd.errors import SwarmError
 from swarmd.launcher import python_command
+from swarmd.rules import supervisor_programs
+from swarmd.rules.lifecycle import stopping
 from swarmd.state.stack_gates import STOP_MODULE, Gate, Phase
 from swarmd.state.stack_units import StackUnit
 from swarmd.supervisor_endpoint import starts

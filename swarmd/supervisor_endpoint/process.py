@@ -17,17 +17,18 @@ from supervisor.process import Subprocess
 from supervisor.states import ProcessStates as Code
 
 from swarmd import api
-from swarmd.api import supervisor_programs, tasks
-from swarmd.api.lifecycle import stopping
+from swarmd.api import tasks
 from swarmd.api.protos.signals_pb2 import SignalReply, SignalRequest
-from swarmd.api.replicas import failures
-from swarmd.api.replicas.state import Replica
-from swarmd.api.runtime.host_tasks import DEFAULT_PATH
-from swarmd.api.settings import options
 from swarmd.ctl.supervisord import log_files, programs
 from swarmd.ctl.supervisord.settings import find_user
 from swarmd.errors import SwarmError
 from swarmd.rpc.node_calls import call_node
+from swarmd.rules import supervisor_programs
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.replicas import failures
+from swarmd.rules.replicas.state import Replica
+from swarmd.rules.runtime.host_tasks import DEFAULT_PATH
+from swarmd.rules.settings import options
 from swarmd.supervisor_endpoint import states
 from swarmd.supervisor_endpoint.cluster import Cluster
 from swarmd.supervisor_endpoint.states import View

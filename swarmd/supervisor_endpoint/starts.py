@@ -9,11 +9,12 @@ from functools import partial
 from typing import Final
 
 from swarmd import api
-from swarmd.api import supervisor_programs, tasks
-from swarmd.api.lifecycle import stopping, task_restarts
-from swarmd.api.settings import options
+from swarmd.api import tasks
 from swarmd.ctl.supervisord import operations
 from swarmd.errors import SwarmError
+from swarmd.rules import supervisor_programs
+from swarmd.rules.lifecycle import stopping, task_restarts
+from swarmd.rules.settings import options
 from swarmd.supervisor_endpoint.cluster import Cluster
 from swarmd.supervisor_endpoint.daemon import Daemon
 from swarmd.supervisor_endpoint.process import Process

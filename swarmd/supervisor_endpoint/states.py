@@ -9,9 +9,9 @@ from supervisor.states import ProcessStates as Code
 
 from swarmd import api
 from swarmd.api import conditions, tasks, times
-from swarmd.api.replicas import failures
-from swarmd.api.replicas.slots import may_restart
-from swarmd.api.replicas.state import Replica, State
+from swarmd.rules.replicas import failures
+from swarmd.rules.replicas.slots import may_restart
+from swarmd.rules.replicas.state import Replica, State
 
 TOO_QUICKLY: Final = "Exited too quickly (process log may have details)"
 _SIGNAL_CODES: Final = range(129, 128 + signal.NSIG)

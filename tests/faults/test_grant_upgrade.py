@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from swarmd.api import labels
+from swarmd.rules import labels
 from tests.support.nodes.unix_users import User, open_to_users
 from tests.support.versions.releases import (
     RELEASES,

@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from swarmd.api.labels import STACK
+from swarmd.rules.labels import STACK
 from tests.integration.https.sites import OPTIONS, Cluster
 from tests.support.host.namespaces import in_network_namespace
 from tests.support.network.networks import NetNode, lan

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from swarmd import api
-from swarmd.api.labels import STACK
+from swarmd.rules.labels import STACK
 from tests.integration.deployments.stacks import ctl, write_release
 from tests.support.nodes.cluster import RealNode
 from tests.support.objects import builders

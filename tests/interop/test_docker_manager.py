@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from swarmd.api.settings import kinds
+from swarmd.rules.settings import kinds
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
 from swarmd.state.state_dir import StateDir

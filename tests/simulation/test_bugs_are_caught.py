@@ -14,12 +14,12 @@ import pytest
 from swarmd import api
 from swarmd.api import conditions, tasks
 from swarmd.api.conditions import StopReason
-from swarmd.api.jobs import calendars, runs
-from swarmd.api.lifecycle import breakers, node_loss
-from swarmd.api.networking import endpoints
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.api.releases import deployments
 from swarmd.api.task_labels import StartReason, TaskLabel
+from swarmd.rules.jobs import calendars, runs
+from swarmd.rules.lifecycle import breakers, node_loss
+from swarmd.rules.networking import endpoints
+from swarmd.rules.releases import deployments
 from swarmd.store import WriteTx, by, takeover
 from workers.agent.calls import data as data_calls
 from workers.agent.data.directories import Directory

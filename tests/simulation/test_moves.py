@@ -7,8 +7,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.lifecycle import moves
 from swarmd.api.protos.maintenance_pb2 import RebalanceRequest
+from swarmd.rules.lifecycle import moves
 from tests.simulation.interrupted import FAULTS, START_FIRST, InterruptedScenario, spec
 from workers.manager.features.maintenance.server import MaintenanceApi
 from workers.manager.orchestrators import move_plan

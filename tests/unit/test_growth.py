@@ -21,9 +21,10 @@ from supervisor.states import ProcessStates
 from supervisor.supervisord import Supervisor
 
 from swarmd import api
-from swarmd.api import labels, supervisor_programs, tasks
+from swarmd.api import tasks
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.ctl.supervisord.settings import EndpointSettings
+from swarmd.rules import labels, supervisor_programs
 from swarmd.state.state_dir import StateDir
 from swarmd.store import by
 from swarmd.supervisor_endpoint.cluster import Cluster as EndpointCluster

@@ -171,10 +171,10 @@ def test_unit_tests_mirror_the_source():
     }
 
 
-def test_every_api_module_has_a_layer():
-    layers = _layers("swarmd.api")
-    listed = {name for layer in layers for name in layer.split(" : ")} | {"protos", "generate"}
-    package = ROOT / "swarmd/api"
+def test_every_rules_module_has_a_layer():
+    layers = _layers("swarmd.rules")
+    listed = {name for layer in layers for name in layer.split(" : ")}
+    package = ROOT / "swarmd/rules"
     modules = [
         path.relative_to(package).with_suffix("").parts for path in package.rglob("[!_]*.py")
     ]

@@ -140,7 +140,7 @@ def test_suite_is_affected_by_its_paths_and_by_what_its_tests_use(
 
 
 def test_restart_rule_selects_the_outages_and_the_simulations():
-    affected = SELECTION.affected(["swarmd/api/lifecycle/task_restarts.py"])
+    affected = SELECTION.affected(["swarmd/rules/lifecycle/task_restarts.py"])
     assert {"outages", "simulations"} <= affected.keys()
     assert "upgrades" not in affected
 

@@ -13,11 +13,6 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import supervisor_programs
-from swarmd.api.lifecycle import reloads
-from swarmd.api.releases import artifacts
-from swarmd.api.runtime import exec_requests, replica_data
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.clock import Clock, SystemClock
 from swarmd.common.logs import fields, get_logger
 from swarmd.config import NodeConfig
@@ -34,6 +29,11 @@ from swarmd.ipc.messages import (
 from swarmd.ipc.parent_link import ParentLink
 from swarmd.rpc import task_stats
 from swarmd.rpc.channel import check_clock
+from swarmd.rules import supervisor_programs
+from swarmd.rules.lifecycle import reloads
+from swarmd.rules.releases import artifacts
+from swarmd.rules.runtime import exec_requests, replica_data
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.security import identity
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state import peers_file

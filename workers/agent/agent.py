@@ -18,10 +18,7 @@ from typing import Final
 from grpc import aio
 
 from swarmd import api
-from swarmd.api import equality
 from swarmd.api.conditions import NodeCondition
-from swarmd.api.lifecycle import shutdown
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.backoff import Backoff
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import run_in_task, wait_event
@@ -36,6 +33,9 @@ from swarmd.errors import (
     UnavailableError,
 )
 from swarmd.rpc.channel import check_clock
+from swarmd.rules import equality
+from swarmd.rules.lifecycle import shutdown
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.state import peers_file
 from swarmd.state.peers_file import Remote
 from workers.agent.common.remotes import BAD, GOOD, Remotes

@@ -7,11 +7,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextvars import ContextVar
 from typing import Final, NoReturn, Protocol, Self
 
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import wait_event
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
+from swarmd.rules.scheduling.node_problems import ProblemKind
 
 log = get_logger(__name__)
 _MIN_FAILURES: Final = 3

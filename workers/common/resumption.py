@@ -2,10 +2,10 @@
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.replicas import traits
-from swarmd.api.scheduling import mobility
-from swarmd.api.settings import options
-from swarmd.api.settings.option_types import NodeLoss
+from swarmd.rules.replicas import traits
+from swarmd.rules.scheduling import mobility
+from swarmd.rules.settings import options
+from swarmd.rules.settings.option_types import NodeLoss
 
 
 def may_resume(task: api.Task) -> bool:

@@ -7,15 +7,16 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults, times
+from swarmd.api import times
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.data_pb2 import ReplicaData
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules import defaults
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import breakers
 from swarmd.store import Committed, Created, Deleted, Event, Select, Store, Updated
 from workers.agent.tasks import boots
 from workers.simulation import coverage, deployment_checks, invariants, maintenance, release_checks

@@ -7,12 +7,12 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import dependencies
-from swarmd.api.releases import canaries
-from swarmd.api.runtime import replica_data
+from swarmd.rules import defaults
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import dependencies
+from swarmd.rules.releases import canaries
+from swarmd.rules.runtime import replica_data
 from workers.manager.common.placement.dirty import is_dirty
 from workers.simulation import coverage, maintenance, model
 from workers.simulation.invariants import describe_task

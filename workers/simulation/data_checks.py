@@ -12,8 +12,8 @@ from random import Random
 
 from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.runtime import replica_data
-from swarmd.api.settings import options
+from swarmd.rules.runtime import replica_data
+from swarmd.rules.settings import options
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.system.trees import remove_tree
 from workers.agent.data.directories import Directory, find

@@ -10,10 +10,10 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.protos.data_pb2 import DataMove, MoveDataRequest, RemoveDataRequest
-from swarmd.api.settings import options
 from swarmd.common import ids
 from swarmd.common.concurrency import wait_any
 from swarmd.errors import SwarmError
+from swarmd.rules.settings import options
 from swarmd.store.backend import Snapshot
 from swarmd.store.takeover import take_over
 from workers.manager.common.placement import data_records

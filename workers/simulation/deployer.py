@@ -6,16 +6,17 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, times
+from swarmd.api import times
 from swarmd.api.protos.deployments_pb2 import (
     CancelDeploymentRequest,
     Deployment,
     RejectDeploymentRequest,
     StartDeploymentRequest,
 )
-from swarmd.api.releases import deployments, payload_versions
 from swarmd.common import ids
 from swarmd.errors import SwarmError
+from swarmd.rules import labels
+from swarmd.rules.releases import deployments, payload_versions
 from swarmd.store import ReadTx, Store
 from workers.manager.deployments.server import DeploymentsApi
 from workers.simulation import deployment_checks

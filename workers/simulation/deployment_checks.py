@@ -8,11 +8,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, services
-from swarmd.api.lifecycle import stopping
+from swarmd.api import services
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.protos.revisions_pb2 import Revision, StackHistory, StackRevision
-from swarmd.api.releases import deployments
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.releases import deployments
 from swarmd.store import Created, Deleted, ReadTx, by
 from workers.simulation import coverage, model
 from workers.simulation.engine import BAD_RELEASE

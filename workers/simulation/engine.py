@@ -13,8 +13,8 @@ from random import Random
 from typing import Final, Protocol
 
 from swarmd import api
-from swarmd.api.networking import endpoints
-from swarmd.api.runtime import secret_env
+from swarmd.rules.networking import endpoints
+from swarmd.rules.runtime import secret_env
 from workers.simulation import coverage
 
 GRACE_SECONDS: Final = 10.0

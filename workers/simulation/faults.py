@@ -12,8 +12,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.releases import canaries
-from swarmd.api.settings import options
+from swarmd.rules.releases import canaries
+from swarmd.rules.settings import options
 from workers.common.program import SHARED_THREADS
 from workers.simulation import migrator
 from workers.simulation.data_operator import DataOperator

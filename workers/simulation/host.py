@@ -7,13 +7,14 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults, tasks
-from swarmd.api.lifecycle import node_loss
-from swarmd.api.settings import kinds, options
+from swarmd.api import tasks
 from swarmd.common.concurrency import OwnedTasks, background, wait_any
 from swarmd.config import NodeConfig
 from swarmd.ipc.messages import StopTasks, TasksStopped, Up
 from swarmd.ipc.parent_link import ParentLink
+from swarmd.rules import defaults
+from swarmd.rules.lifecycle import node_loss
+from swarmd.rules.settings import kinds, options
 from swarmd.state.peers_file import Remote
 from swarmd.state.task_dirs import DISK_EXECUTOR
 from workers.agent.agent import Agent

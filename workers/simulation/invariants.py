@@ -8,12 +8,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults, nodes, tasks, times
+from swarmd.api import nodes, tasks, times
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.jobs import runs
-from swarmd.api.networking import network_addresses
-from swarmd.api.releases import canaries
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules import defaults
+from swarmd.rules.jobs import runs
+from swarmd.rules.networking import network_addresses
+from swarmd.rules.releases import canaries
 from workers.simulation import coverage, model
 from workers.simulation.model import ClusterModel
 

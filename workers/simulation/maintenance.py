@@ -6,17 +6,17 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.lifecycle import moves
 from swarmd.api.protos.maintenance_pb2 import (
     PlanRequest,
     RebalanceRequest,
     ReplaceTasksRequest,
     TaskChange,
 )
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
 from swarmd.errors import SwarmError
+from swarmd.rules.lifecycle import moves
+from swarmd.rules.settings import options
 from swarmd.store import Store
 from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.features.maintenance import forecast

@@ -4,12 +4,13 @@ from collections import defaultdict
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, tasks
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import stopping
+from swarmd.api import tasks
 from swarmd.api.protos.revisions_pb2 import StackRevision
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules import labels
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, by
 from workers.simulation import coverage, model
 from workers.simulation.deployment_checks import STACK, stack_services

@@ -5,7 +5,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels
+from swarmd.rules import labels
 from workers.simulation.engine import SLOW_JOB
 from workers.simulation.user import User
 

@@ -10,18 +10,18 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults
-from swarmd.api.jobs.runs import is_failure_hook
-from swarmd.api.lifecycle import dependencies
-from swarmd.api.networking import network_addresses
 from swarmd.api.nodes import former_hostnames
 from swarmd.api.protos.data_pb2 import ReplicaData
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.pins_pb2 import Pin
-from swarmd.api.runtime import replica_data
-from swarmd.api.settings import options
-from swarmd.api.settings.options import Scope
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules import defaults
+from swarmd.rules.jobs.runs import is_failure_hook
+from swarmd.rules.lifecycle import dependencies
+from swarmd.rules.networking import network_addresses
+from swarmd.rules.runtime import replica_data
+from swarmd.rules.settings import options
+from swarmd.rules.settings.options import Scope
 from workers.simulation.run_tracker import RunTracker
 
 SlotKey = tuple[str, int, str]  # service ID, slot number, and node ID for a global service

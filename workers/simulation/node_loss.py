@@ -8,11 +8,11 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import NodeCondition, TaskCondition
-from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.node_loss_pb2 import Pause
-from swarmd.api.settings import options
-from swarmd.api.settings.option_types import NodeLoss
 from swarmd.api.task_labels import TaskLabel, predecessor_id
+from swarmd.rules.lifecycle import node_loss
+from swarmd.rules.settings import options
+from swarmd.rules.settings.option_types import NodeLoss
 from swarmd.store import Created, ReadTx, Updated
 from workers.manager.common.placement import fit
 from workers.simulation import coverage

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api.lifecycle import dependencies
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.protos.revisions_pb2 import StackHistory, StackRevision
+from swarmd.rules.lifecycle import dependencies
 from swarmd.store import Created, ReadTx, Updated, by
 from workers.simulation import coverage, model
 from workers.simulation.invariants import Violations, describe_task

@@ -7,9 +7,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions, tasks
-from swarmd.api.runtime import replica_data
-from swarmd.api.settings import options
-from swarmd.api.settings.option_types import HealthAction
+from swarmd.rules.runtime import replica_data
+from swarmd.rules.settings import options
+from swarmd.rules.settings.option_types import HealthAction
 from workers.simulation import coverage
 from workers.simulation.checker import Checker
 from workers.simulation.engine import Process

@@ -2,12 +2,12 @@
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import dependencies, stopping
-from swarmd.api.lifecycle.dependencies import Condition
-from swarmd.api.releases import canaries
-from swarmd.api.settings.options import Scope
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import dependencies, stopping
+from swarmd.rules.lifecycle.dependencies import Condition
+from swarmd.rules.releases import canaries
+from swarmd.rules.settings.options import Scope
 from workers.manager.common.placement.dirty import is_dirty
 from workers.simulation import coverage, model
 from workers.simulation.invariants import Violations, describe_task

@@ -6,9 +6,9 @@ from random import Random
 from swarmd import api
 from swarmd.api import services
 from swarmd.api.protos import revisions_pb2 as messages
-from swarmd.api.releases import canaries
 from swarmd.common.clock import Clock
 from swarmd.errors import SwarmError
+from swarmd.rules.releases import canaries
 from swarmd.store import Store
 from workers.manager.control.releases import ReleasesApi
 

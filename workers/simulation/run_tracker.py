@@ -9,8 +9,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, services, times
-from swarmd.api.jobs import runs
+from swarmd.api import services, times
+from swarmd.rules import labels
+from swarmd.rules.jobs import runs
 from workers.simulation import coverage, timetable
 from workers.simulation.timetable import Timetable
 

@@ -6,12 +6,13 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults, times
-from swarmd.api.labels import CRON
+from swarmd.api import times
 from swarmd.api.networks import NODES
-from swarmd.api.scheduling import resources
-from swarmd.api.settings import options
 from swarmd.common import ids
+from swarmd.rules import defaults
+from swarmd.rules.labels import CRON
+from swarmd.rules.scheduling import resources
+from swarmd.rules.settings import options
 from workers.manager.common.ipam.subnets import VXLAN_IDS
 from workers.simulation import node_loss, timing
 from workers.simulation.engine import PORT

@@ -4,10 +4,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, services
-from swarmd.api.jobs import runs
-from swarmd.api.replicas.state import State
-from swarmd.api.replicas.summary import Summary
+from swarmd.api import services
+from swarmd.rules import defaults
+from swarmd.rules.jobs import runs
+from swarmd.rules.replicas.state import State
+from swarmd.rules.replicas.summary import Summary
 from swarmd.store import Store, by
 from workers.manager.reports.states import StateCache
 from workers.simulation import coverage, model

@@ -8,7 +8,7 @@ from typing import Final
 from zoneinfo import ZoneInfo
 
 from swarmd import api
-from swarmd.api import labels
+from swarmd.rules import labels
 
 
 def _next_multiple(seconds: int, after: float, _: ZoneInfo) -> float:

@@ -5,9 +5,9 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels
-from swarmd.api.lifecycle import dependencies
-from swarmd.api.lifecycle.dependencies import Condition
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import dependencies
+from swarmd.rules.lifecycle.dependencies import Condition
 from workers.simulation.timetable import SCHEDULES
 
 _JOBS: Final = ("replicated_job", "global_job")

@@ -10,8 +10,8 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api.lifecycle import stopping
 from swarmd.errors import SwarmError
+from swarmd.rules.lifecycle import stopping
 from workers.manager.control.server import ControlServicer
 from workers.simulation import coverage, specs
 from workers.simulation.deployment_checks import is_in_stack

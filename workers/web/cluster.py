@@ -11,11 +11,11 @@ from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.api.protos.logbroker_pb2_grpc import LogsStub
 from swarmd.api.protos.pages_pb2_grpc import PagesStub
 from swarmd.api.protos.watch_pb2_grpc import WatchStub
-from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.rpc import origin
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.rpc.lists import KINDS, call_with_retry, read_list
+from swarmd.rules.settings.node_reports import wait_for_reports
 
 _RPC_TIMEOUT: Final = 30.0
 _ID: Final = re.compile(r"[0-9a-z]{25}")

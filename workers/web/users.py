@@ -8,7 +8,6 @@ from typing import Any, Final, cast
 
 from grpc import aio
 
-from swarmd.api.grants import role_of
 from swarmd.api.protos.access_pb2 import (
     GetIdentityRequest,
     Grant,
@@ -20,6 +19,7 @@ from swarmd.common.concurrency import time_limit
 from swarmd.errors import UnavailableError
 from swarmd.rpc import accounts
 from swarmd.rpc.lists import call_with_retry
+from swarmd.rules.grants import role_of
 from swarmd.security.identity import UnixAccount
 from workers.web.engine_api.engine import EngineClient
 from workers.web.host import Host

@@ -9,7 +9,6 @@ from typing import Final
 
 import psutil
 
-from swarmd.api.networking import proxy_settings
 from swarmd.cli.doctor import firewall, proxy
 from swarmd.cli.doctor.findings import Finding, error, ok, skipped, warning
 from swarmd.cli.doctor.rules import find_errors
@@ -19,6 +18,7 @@ from swarmd.config import DEFAULT_DATA_PATH_PORT, NodeConfig
 from swarmd.errors import CannotBootError, SwarmError, UnauthenticatedError, UnavailableError
 from swarmd.rpc import sockets
 from swarmd.rpc.channel import check_clock
+from swarmd.rules.networking import proxy_settings
 from swarmd.security.certificates import parse_chain, parse_identity
 from swarmd.state import peers_file
 from swarmd.state.state_dir import StateDir

@@ -3,12 +3,12 @@
 import os
 from collections.abc import Iterator
 
-from swarmd.api.networking.proxy_settings import MIN_NGINX
 from swarmd.api.protos.proxy_pb2 import SiteTable
 from swarmd.cli.doctor.findings import Finding, ok, skipped, warning
 from swarmd.cli.node_report import NodeReport
 from swarmd.config import NodeConfig
 from swarmd.features import nginx_program
+from swarmd.rules.networking.proxy_settings import MIN_NGINX
 from swarmd.state import cache_files, mirror
 from swarmd.state.state_dir import StateDir
 

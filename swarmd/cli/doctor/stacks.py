@@ -6,15 +6,15 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
 from swarmd import api
-from swarmd.api import labels, supervisor_programs
-from swarmd.api.settings import spec_defaults
-from swarmd.api.settings.spec_defaults import TIME_ZONE, USER, Source
 from swarmd.cli.doctor.findings import Finding, ok, skipped, warning
 from swarmd.cli.node_report import NodeReport
 from swarmd.config import NodeConfig
 from swarmd.ctl.client.connection import connect, reporting_call_errors
 from swarmd.ctl.client.resolve import list_labelled
 from swarmd.ctl.settings import Settings
+from swarmd.rules import labels, supervisor_programs
+from swarmd.rules.settings import spec_defaults
+from swarmd.rules.settings.spec_defaults import TIME_ZONE, USER, Source
 from swarmd.state.state_dir import StateDir
 from swarmd.system import time_zone
 from swarmd.system.service_managers.endpoint_variables import is_endpoint

@@ -12,11 +12,12 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import defaults, networks, nodes, tasks, times
+from swarmd.api import networks, nodes, tasks, times
 from swarmd.api.task_labels import TaskLabel
 from swarmd.cli.migration import duplicates
 from swarmd.cli.migration.source_cluster import ImportNote
 from swarmd.errors import CorruptStateError
+from swarmd.rules import defaults
 
 _ORPHANED_MESSAGE: Final = "the task's manager node was replaced when the swarm was imported"
 _INGRESS: Final = api.PortConfig.PublishMode.INGRESS

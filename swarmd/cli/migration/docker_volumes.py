@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 from swarmd import api
-from swarmd.api import tasks
-from swarmd.api.runtime import anonymous_volumes, images
+from swarmd.api import images, tasks
+from swarmd.rules.runtime import anonymous_volumes
 
 
 def find_losses(root: Path, selected: Iterable[api.Task]) -> list[str]:

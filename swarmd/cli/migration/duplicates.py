@@ -17,8 +17,8 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import networks, times
-from swarmd.api.networking import network_addresses
 from swarmd.cli.migration.source_cluster import ImportNote
+from swarmd.rules.networking import network_addresses
 
 _VXLAN_IDS: Final = "com.docker.network.driver.overlay.vxlanid_list"
 

@@ -5,11 +5,11 @@ from collections.abc import Iterator, Sequence
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.display.words import counted
 from swarmd.api.protos.import_plan_pb2 import ImportPlan
 from swarmd.api.protos.maintenance_pb2 import TaskChange
-from swarmd.api.replicas import traits
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.display.words import counted
+from swarmd.rules.replicas import traits
 
 
 def describe(plan: ImportPlan, local_node_id: str) -> Iterator[str]:

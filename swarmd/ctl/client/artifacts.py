@@ -14,10 +14,6 @@ from typing import Final, Self
 import click
 
 from swarmd import api
-from swarmd.api.labels import OMITTED_FILES
-from swarmd.api.releases import artifacts
-from swarmd.api.releases.artifact_sources import UPLOAD, Source, parse_directory
-from swarmd.api.settings import options
 from swarmd.common import masking
 from swarmd.ctl.client.connection import CALL_TIMEOUT_SECONDS, Control
 from swarmd.ctl.client.image_digests import SpecChange
@@ -27,6 +23,10 @@ from swarmd.ctl.output.table import printable
 from swarmd.ctl.output.words import listed
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.features.artifacts import limits
+from swarmd.rules.labels import OMITTED_FILES
+from swarmd.rules.releases import artifacts
+from swarmd.rules.releases.artifact_sources import UPLOAD, Source, parse_directory
+from swarmd.rules.settings import options
 
 TYPE_CHECKING = False  # most commands need neither tarfile nor these messages
 if TYPE_CHECKING:

@@ -4,12 +4,12 @@ import asyncio
 import os
 from typing import Final
 
-from swarmd.api.runtime import exec_requests
 from swarmd.common.concurrency import OwnedTasks
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable_text
 from swarmd.errors import SwarmError
 from swarmd.rpc.exec_calls import RemoteCommand
+from swarmd.rules.runtime import exec_requests
 from swarmd.system.files import archives
 
 _MAX_MESSAGE_BYTES: Final = 4096

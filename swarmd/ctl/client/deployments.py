@@ -9,7 +9,6 @@ import click
 
 from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
-from swarmd.api.releases import deployments
 from swarmd.common import ids
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.connection_errors import ReconnectError
@@ -25,6 +24,7 @@ from swarmd.errors import (
 from swarmd.rpc.limits import MAX_DEPLOYMENT_BYTES
 from swarmd.rpc.lists import get_status_name
 from swarmd.rpc.unsupported import joining_error
+from swarmd.rules.releases import deployments
 
 Operation = (
     messages.StartOperationRequest | messages.AwaitChangesRequest | messages.StartRemovalRequest

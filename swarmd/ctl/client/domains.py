@@ -7,8 +7,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.protos.proxy_pb2 import DomainStatus, ListDomainsRequest, ListDomainsResponse
-from swarmd.api.settings import options
 from swarmd.ctl.client.connection import Control
+from swarmd.rules.settings import options
 
 _POLL_SECONDS: Final = 0.2
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from swarmd import api
-from swarmd.api.runtime import images
+from swarmd.api import images
 from swarmd.common.concurrency import OwnedTasks, run_in_daemon_thread
 from swarmd.ctl.command_line.warning import warn
 from swarmd.errors import SwarmError

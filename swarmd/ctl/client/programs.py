@@ -1,10 +1,10 @@
 """Resolve the names of programs for the daily commands that use gRPC."""
 
 from swarmd.api import services
-from swarmd.api.program_names import Match, Names, name_of
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_named
 from swarmd.errors import UnknownNameError
+from swarmd.rules.program_names import Match, Names, name_of
 
 
 async def read_names(control: Control) -> Names:

@@ -6,15 +6,16 @@ from typing import Any, Final
 import click
 
 from swarmd import api
-from swarmd.api.releases.payload_versions import is_version_name
-from swarmd.api.runtime import images, secret_env
-from swarmd.api.settings import options
+from swarmd.api import images
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import resolve
 from swarmd.ctl.values import flatten, is_long_syntax, parse_long_syntax
 from swarmd.errors import SwarmError
 from swarmd.features import registry_login
+from swarmd.rules.releases.payload_versions import is_version_name
+from swarmd.rules.runtime import secret_env
+from swarmd.rules.settings import options
 
 _WORLD_READABLE: Final = 0o444
 _FILE_FIELDS: Final = ("source", "src", "target", "uid", "gid", "mode")

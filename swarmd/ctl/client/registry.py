@@ -17,7 +17,7 @@ import requests
 from requests.utils import parse_dict_header
 from urllib3.exceptions import InsecureRequestWarning
 
-from swarmd.api.runtime.images import HUB, ImageName
+from swarmd.api.images import HUB, ImageName
 from swarmd.common.https_adapter import HttpsAdapter
 
 Platform = tuple[str, str]

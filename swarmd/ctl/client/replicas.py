@@ -4,10 +4,10 @@ from dataclasses import dataclass
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.lifecycle import stopping
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_tasks, resolve
 from swarmd.errors import FailedPreconditionError, NotFoundError
+from swarmd.rules.lifecycle import stopping
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,10 +5,10 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, tasks
-from swarmd.api.labels import ONE_OFF, STACK
 from swarmd.ctl.client.connection import Control
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.rpc.lists import read_list
+from swarmd.rules.labels import ONE_OFF, STACK
 
 SELF: Final = "self"
 

@@ -7,9 +7,9 @@ from typing import Any, Final
 import click
 from grpc import aio
 
-from swarmd.api.labels import STACK
 from swarmd.errors import NotFoundError, SwarmError
 from swarmd.rpc.lists import read_list
+from swarmd.rules.labels import STACK
 
 _STACK_COMMANDS: Final = {
     "history": "swarmctl stack history",

@@ -4,7 +4,6 @@ from typing import Final
 
 import click
 
-from swarmd.api.display.words import counted
 from swarmd.api.protos.alerts_pb2 import ListAlertsRequest, TestAlertRequest
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.command_line.click_extensions import AliasedGroup
@@ -12,6 +11,7 @@ from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable_text
+from swarmd.rules.display.words import counted
 
 _COLUMNS: Final = {"Time": "TIME", "Event": "EVENT", "Message": "MESSAGE"}
 

@@ -11,10 +11,8 @@ from typing import Any, BinaryIO, Final, TypeVar
 
 import click
 
-from swarmd.api.display.words import counted
 from swarmd.api.protos.artifacts_pb2 import ReadUploadRequest, UploadStatus
 from swarmd.api.protos.backup_pb2 import BackupInfo, BackupPart, TakeBackupRequest, UploadChunk
-from swarmd.api.releases import upload_copies
 from swarmd.common.concurrency import time_limit
 from swarmd.common.text import first_line
 from swarmd.ctl.client.connection import Control, with_control
@@ -25,6 +23,8 @@ from swarmd.ctl.output.table import printable
 from swarmd.errors import UnavailableError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.rpc.lists import get_status_name
+from swarmd.rules.display.words import counted
+from swarmd.rules.releases import upload_copies
 from swarmd.security import recovery_key
 from swarmd.security.backup_format import (
     BASE_FORMAT,

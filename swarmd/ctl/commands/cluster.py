@@ -10,7 +10,6 @@ import durationpy
 from swarmd import api
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.settings_pb2 import GetSettingsRequest, UpdateSettingsRequest
-from swarmd.api.settings import cluster_settings
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
 from swarmd.ctl.command_line.click_extensions import AliasedGroup
@@ -27,6 +26,7 @@ from swarmd.ctl.views.condition import cluster_details, get_condition
 from swarmd.errors import PermissionDeniedError
 from swarmd.rpc.sockets import is_loopback, split_host_port
 from swarmd.rpc.updates import update_object
+from swarmd.rules.settings import cluster_settings
 from swarmd.security import unlock_key as keys
 
 _MAX_PEM_BYTES: Final = 1 << 20

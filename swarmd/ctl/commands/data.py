@@ -14,7 +14,6 @@ from swarmd.api.protos.data_pb2 import (
     MoveDataRequest,
     RemoveDataRequest,
 )
-from swarmd.api.runtime import replica_data
 from swarmd.common.clock import SystemClock
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_named, resolve
@@ -24,6 +23,7 @@ from swarmd.ctl.output.render import format_short_age, format_size
 from swarmd.ctl.rollout import data_moves
 from swarmd.ctl.stacks import new_volumes
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules.runtime import replica_data
 
 _COLUMNS: Final = {
     "Replica": "REPLICA",

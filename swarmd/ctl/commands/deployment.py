@@ -5,7 +5,6 @@ from typing import Final
 import click
 
 from swarmd.api.protos.deployments_pb2 import CancelDeploymentRequest
-from swarmd.api.releases import deployments
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.deployments import list_deployments, resolve_deployment
 from swarmd.ctl.command_line.click_extensions import AliasedGroup
@@ -14,6 +13,7 @@ from swarmd.ctl.output.render import format_age, quiet_option, show_details, to_
 from swarmd.ctl.rollout import reporting as output
 from swarmd.ctl.rollout.following import follow
 from swarmd.ctl.rollout.options import FORMAT_OPTION, QUIET_OPTION, Options
+from swarmd.rules.releases import deployments
 
 _TITLES: Final = {
     "ID": "ID",

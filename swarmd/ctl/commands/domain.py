@@ -6,8 +6,6 @@ from typing import Any, Final
 
 import click
 
-from swarmd.api.display.domains import awaits_retry, display_issuer
-from swarmd.api.networking import domain_names
 from swarmd.api.protos.proxy_pb2 import DomainStatus, RenewDomainRequest
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.domains import list_domains, wait_for_domains
@@ -17,6 +15,8 @@ from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import echo_wrapped, format_duration, warn_wrapped
 from swarmd.ctl.output.table import printable_text
 from swarmd.errors import NotFoundError
+from swarmd.rules.display.domains import awaits_retry, display_issuer
+from swarmd.rules.networking import domain_names
 
 _RENEW_SECONDS: Final = 60.0
 _COLUMNS: Final = {

@@ -7,7 +7,6 @@ from contextlib import AsyncExitStack
 import click
 
 from swarmd.api.protos.exec_pb2 import ExecRequest
-from swarmd.api.runtime import exec_requests
 from swarmd.ctl import json_client
 from swarmd.ctl.client import programs
 from swarmd.ctl.client.connection import Control, with_control
@@ -15,6 +14,7 @@ from swarmd.ctl.client.exec_targets import find_task, invoking_user, one_off_tas
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.command_line.stdio import is_null
 from swarmd.ctl.completion import complete_names
+from swarmd.rules.runtime import exec_requests
 
 
 @click.command(

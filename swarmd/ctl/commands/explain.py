@@ -10,8 +10,6 @@ from google.protobuf.message import Message
 
 from swarmd import api
 from swarmd.api import services
-from swarmd.api.lifecycle import breakers
-from swarmd.api.program_names import Match
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeRequest,
     ExplainServiceRequest,
@@ -21,7 +19,6 @@ from swarmd.api.protos.explain_pb2 import (
 from swarmd.api.protos.governor_pb2 import ListBreakersRequest
 from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.protos.stats_pb2 import StatsRequest
-from swarmd.api.replicas import failures
 from swarmd.api.tasks import display_state
 from swarmd.ctl.client import programs
 from swarmd.ctl.client.connection import Control, with_control
@@ -34,6 +31,9 @@ from swarmd.ctl.rollout.advice import check_listen_addresses, describe_failures
 from swarmd.ctl.views import events, explanations, states
 from swarmd.ctl.views.condition import get_condition, usage_section
 from swarmd.errors import InvalidArgumentError, NotFoundError
+from swarmd.rules.lifecycle import breakers
+from swarmd.rules.program_names import Match
+from swarmd.rules.replicas import failures
 
 _KINDS: Final = ("service", "node", "task")
 _STATS_SECONDS: Final = 2.0

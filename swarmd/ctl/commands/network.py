@@ -9,9 +9,6 @@ import click
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.networking import addresses, network_addresses
-from swarmd.api.settings import service_warnings
-from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
 from swarmd.ctl.command_line.click_extensions import AliasedGroup, LazyCommand
@@ -27,6 +24,9 @@ from swarmd.ctl.output.formats import (
 from swarmd.ctl.output.render import quiet_option, show_details
 from swarmd.ctl.values import PairStrings, Strings, flatten, parse_options, parse_pairs
 from swarmd.ctl.views.rows import NETWORK_TITLES, name_sort_key, network_fields
+from swarmd.rules.networking import addresses, network_addresses
+from swarmd.rules.settings import service_warnings
+from swarmd.rules.settings.node_reports import wait_for_reports
 
 _FILTERS = {
     **COMMON_FILTERS,

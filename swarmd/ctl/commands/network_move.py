@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import click
 
-from swarmd.api import labels, networks
+from swarmd.api import networks
 from swarmd.api.protos.maintenance_pb2 import TransferRequest
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, list_labelled, resolve
@@ -12,6 +12,7 @@ from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.completion import complete_names
 from swarmd.ctl.rollout import moves, transfers
 from swarmd.errors import NotFoundError
+from swarmd.rules import labels
 
 
 @click.command(

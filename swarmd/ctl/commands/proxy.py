@@ -7,7 +7,6 @@ from typing import BinaryIO, Final
 
 import click
 
-from swarmd.api.networking import domain_names, proxy_settings
 from swarmd.api.protos.proxy_pb2 import GetProxyRequest, GetProxyResponse, ProxySettings
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.domains import list_domains
@@ -16,6 +15,7 @@ from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable_text
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 from swarmd.features import nginx_directives
+from swarmd.rules.networking import domain_names, proxy_settings
 
 _WAIT_SECONDS: Final = 60.0
 _POLL_SECONDS: Final = 0.1

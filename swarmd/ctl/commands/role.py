@@ -7,7 +7,6 @@ from typing import Any, Final
 
 import click
 
-from swarmd.api import grants as rules
 from swarmd.api.protos.access_pb2 import (
     CreateGrantsRequest,
     GetIdentityRequest,
@@ -15,7 +14,6 @@ from swarmd.api.protos.access_pb2 import (
     ListGrantsRequest,
     RemoveGrantsRequest,
 )
-from swarmd.api.sizes import read_size
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.command_line.click_extensions import AliasedGroup, SwarmCommand
 from swarmd.ctl.command_line.warning import warn
@@ -23,6 +21,8 @@ from swarmd.ctl.output.formats import list_format_option, render_template, show_
 from swarmd.ctl.output.render import echo_untrusted, quiet_option, show_details, to_json
 from swarmd.ctl.output.table import printable_text
 from swarmd.ctl.values import parse_nano_cpus
+from swarmd.rules import grants as rules
+from swarmd.rules.sizes import read_size
 
 _ROLES: Final = ("viewer", "operator", "deployer", "admin")
 _COLUMNS: Final = {

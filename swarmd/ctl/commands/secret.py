@@ -7,7 +7,6 @@ from typing import Any, BinaryIO
 import click
 
 from swarmd import api
-from swarmd.api.releases.payloads import SIZE_LIMITS, size_error
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
@@ -28,6 +27,7 @@ from swarmd.ctl.views.rows import (
     name_sort_key,
     secret_fields,
 )
+from swarmd.rules.releases.payloads import SIZE_LIMITS, size_error
 
 
 def _build_group(kind: str) -> click.Group:  # noqa: C901 - defines four commands

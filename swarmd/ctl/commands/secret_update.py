@@ -6,7 +6,6 @@ from typing import BinaryIO
 import click
 
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
-from swarmd.api.releases.payload_versions import base_name
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
@@ -14,6 +13,7 @@ from swarmd.ctl.commands.secret import read_data
 from swarmd.ctl.completion import complete_names
 from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options, deployment_options
+from swarmd.rules.releases.payload_versions import base_name
 
 
 def _build_command(kind: str, action: Deployment.Action.ValueType) -> click.Command:

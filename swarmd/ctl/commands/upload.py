@@ -5,12 +5,12 @@ from typing import Any, Final
 import click
 
 from swarmd.api.protos.artifacts_pb2 import UploadStatus
-from swarmd.api.releases import upload_copies
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.command_line.click_extensions import AliasedGroup
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import format_size, quiet_option
 from swarmd.rpc.uploads import list_uploads
+from swarmd.rules.releases import upload_copies
 
 _COLUMNS: Final = {
     "ID": "ID",

@@ -6,7 +6,6 @@ from typing import Any, Final
 import click
 
 from swarmd import api
-from swarmd.api import volumes
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, list_all, resolve
 from swarmd.ctl.client.secret_versions import resolve_version
@@ -32,6 +31,7 @@ from swarmd.ctl.output.render import quiet_option, show_details
 from swarmd.ctl.values import parse_options, parse_pairs
 from swarmd.ctl.views.rows import name_sort_key
 from swarmd.rpc.updates import update_object
+from swarmd.rules import volumes
 
 _FILTERS: Final[Mapping[str, Predicate]] = {
     **COMMON_FILTERS,

@@ -6,7 +6,6 @@ from typing import Any, Final
 import click
 
 from swarmd import api
-from swarmd.api import volumes
 from swarmd.ctl.output.render import format_age, format_size
 from swarmd.ctl.values import parse_bytes, parse_options, parse_pairs
 from swarmd.features.docker_json.enums import (
@@ -15,6 +14,7 @@ from swarmd.features.docker_json.enums import (
     VOLUME_SCOPES,
     VOLUME_SHARINGS,
 )
+from swarmd.rules import volumes
 
 TITLES: Final = {
     "ID": "ID",

@@ -4,12 +4,12 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from swarmd import api
-from swarmd.api.releases import artifact_sources, artifacts
-from swarmd.api.settings import options
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.mounts import absolute_path
 from swarmd.ctl.compose.project import LoadContext
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.releases import artifact_sources, artifacts
+from swarmd.rules.settings import options
 
 
 def with_absolute_path(text: str, context: LoadContext) -> str:

@@ -3,10 +3,10 @@
 from collections.abc import Mapping
 from typing import Any
 
-from swarmd.api.runtime import images
-from swarmd.api.settings.options import OPTIONS, InvalidOptionError
+from swarmd.api import images
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.service_options import DEFAULTS_KEY, KEY, find_options
+from swarmd.rules.settings.options import OPTIONS, InvalidOptionError
 
 
 def hand_down(project: dict[str, Any]) -> None:

@@ -8,9 +8,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from swarmd.api.lifecycle import dependencies
-from swarmd.api.lifecycle.dependencies import Condition
 from swarmd.ctl.compose.errors import ComposeError, excerpt
+from swarmd.rules.lifecycle import dependencies
+from swarmd.rules.lifecycle.dependencies import Condition
 
 _CONDITIONS: Final = {
     "service_started": Condition.STARTED,

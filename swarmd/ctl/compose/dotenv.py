@@ -11,9 +11,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, Protocol
 
-from swarmd.api.runtime import env_files
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.runtime import env_files
 
 _UNSET_VARIABLE: Final = re.compile(r"(\w+) (?:is not|must be) set", re.ASCII)
 

@@ -1,14 +1,14 @@
 """Warnings about supported Compose keys that have no effect in a particular configuration.
 
 Keys that never have an effect are listed in schema.py. Settings that reach the service spec are
-checked by `swarmd.api.settings.service_warnings`.
+checked by `swarmd.rules.settings.service_warnings`.
 """
 
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api.runtime import images, security_options
+from swarmd.api import images
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.objects import (
     LOCAL_NETWORKS,
@@ -19,6 +19,7 @@ from swarmd.ctl.compose.objects import (
     uses_host_mode,
 )
 from swarmd.ctl.compose.project import LoadContext, Project
+from swarmd.rules.runtime import security_options
 
 _Value = Mapping[str, Any]
 _Reasons = Iterator[tuple[KeyPath, str]]

@@ -4,12 +4,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from swarmd import api
-from swarmd.api.networking import routing_mesh
+from swarmd.api import images
 from swarmd.api.networks import CARRIER, NODES, OVERLAY, driver, spans_nodes
-from swarmd.api.runtime import images
-from swarmd.api.settings import cluster_warnings
 from swarmd.ctl.compose.project import LoadContext
 from swarmd.ctl.compose.stack import Stack
+from swarmd.rules.networking import routing_mesh
+from swarmd.rules.settings import cluster_warnings
 
 
 def with_cluster_networks(

@@ -5,14 +5,14 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api.labels import STACK
+from swarmd.api import images
 from swarmd.api.networks import CARRIER, NODES
-from swarmd.api.releases.payloads import size_error
-from swarmd.api.runtime import images
-from swarmd.api.runtime.env_files import DOTENV_NAME
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.project import LoadContext, Project
 from swarmd.ctl.compose.variables import look_up
+from swarmd.rules.labels import STACK
+from swarmd.rules.releases.payloads import size_error
+from swarmd.rules.runtime.env_files import DOTENV_NAME
 
 LOCAL_NETWORKS: Final = frozenset({"host", "bridge", "none"})
 """Networks that are local to each node."""

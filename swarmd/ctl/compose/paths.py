@@ -5,9 +5,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, Final
 
-from swarmd.api.releases import artifact_sources
-from swarmd.api.runtime import images
+from swarmd.api import images
 from swarmd.ctl.compose.service_options import DEFAULTS_KEY, find_options, has_artifact
+from swarmd.rules.releases import artifact_sources
 
 _BASE: Final = "x-base"
 """In a service: the directory of the file that has set its `working_dir`."""

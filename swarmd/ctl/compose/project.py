@@ -10,13 +10,13 @@ from typing import Any
 
 from swarmd import api
 from swarmd.api.networks import NODES
-from swarmd.api.settings.spec_defaults import Kept, Source
 from swarmd.ctl.compose import commands, defaults, paths, variables, yaml_reader
 from swarmd.ctl.compose.dotenv import add_dotenv_hint, dotenv_hint
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.loader import MISSING, Loader
 from swarmd.ctl.compose.text import MAX_FILE_BYTES
 from swarmd.ctl.compose.validators import Diagnostics, convert_at
+from swarmd.rules.settings.spec_defaults import Kept, Source
 
 
 @dataclass(frozen=True, slots=True)

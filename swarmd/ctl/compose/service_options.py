@@ -5,14 +5,14 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels
-from swarmd.api.jobs import schedules
-from swarmd.api.networking import domains
-from swarmd.api.settings import options
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.validators import Diagnostics, Fields, Pairs, format_scalar
 from swarmd.ctl.compose.yaml_reader import Octal
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules import labels
+from swarmd.rules.jobs import schedules
+from swarmd.rules.networking import domains
+from swarmd.rules.settings import options
 
 KEY: Final = "x-swarmd"
 DEFAULTS_KEY: Final = "x-swarmd-defaults"

@@ -10,14 +10,8 @@ from decimal import Decimal
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import times
-from swarmd.api.labels import STACK_IMAGE
-from swarmd.api.networking import domains, listening, routing_mesh
+from swarmd.api import images, times
 from swarmd.api.networks import NODES
-from swarmd.api.releases.artifact_sources import is_inner_directory, normalize_inner_directory
-from swarmd.api.runtime import images, secret_env, security_options
-from swarmd.api.scheduling import constraints, resources
-from swarmd.api.settings import options, spec_defaults
 from swarmd.common.text import NAME, NAME_RULE
 from swarmd.ctl.compose import artifacts, service_options
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
@@ -31,6 +25,12 @@ from swarmd.ctl.compose.objects import (
     stack_labels,
 )
 from swarmd.ctl.compose.project import LoadContext, Project
+from swarmd.rules.labels import STACK_IMAGE
+from swarmd.rules.networking import domains, listening, routing_mesh
+from swarmd.rules.releases.artifact_sources import is_inner_directory, normalize_inner_directory
+from swarmd.rules.runtime import secret_env, security_options
+from swarmd.rules.scheduling import constraints, resources
+from swarmd.rules.settings import options, spec_defaults
 
 _NANO: Final = 10**9
 _WORLD_READABLE: Final = 0o444

@@ -6,13 +6,6 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels
-from swarmd.api.lifecycle import dependencies
-from swarmd.api.networking import routing_mesh
-from swarmd.api.runtime import replica_data, secret_env
-from swarmd.api.scheduling.placement_keys import find_mistakes
-from swarmd.api.settings import options, service_warnings
-from swarmd.api.settings.spec_defaults import TIME_ZONE, USER, Setting
 from swarmd.common.text import NAME, NAME_RULE
 from swarmd.ctl.compose import ignored
 from swarmd.ctl.compose.dependencies import resolve_dependencies
@@ -29,6 +22,13 @@ from swarmd.ctl.compose.objects import (
 from swarmd.ctl.compose.project import LoadContext, Project
 from swarmd.ctl.compose.services import apply_defaults, has_build, service_spec, working_dir
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import dependencies
+from swarmd.rules.networking import routing_mesh
+from swarmd.rules.runtime import replica_data, secret_env
+from swarmd.rules.scheduling.placement_keys import find_mistakes
+from swarmd.rules.settings import options, service_warnings
+from swarmd.rules.settings.spec_defaults import TIME_ZONE, USER, Setting
 
 _KINDS: Final = ("network", "secret", "config")
 

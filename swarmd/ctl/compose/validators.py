@@ -16,10 +16,10 @@ from typing import Any, Final, Protocol
 import click
 
 from swarmd.api import times
-from swarmd.api.settings.options import OPTIONS
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.variables import Interpolated
 from swarmd.ctl.values import parse_bytes
+from swarmd.rules.settings.options import OPTIONS
 
 INT64_MAX: Final = (1 << 63) - 1
 _MAX_LISTED_KEYS: Final = 12

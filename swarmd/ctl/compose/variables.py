@@ -17,10 +17,10 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from swarmd.api.runtime.expansion import MAX_DEPTH, uses_operand
 from swarmd.common import masking
 from swarmd.ctl.compose.errors import ComposeError, KeyPath
 from swarmd.ctl.output.words import LITERAL_BRACES
+from swarmd.rules.runtime.expansion import MAX_DEPTH, uses_operand
 
 _NAME: Final = "[_a-zA-Z][_a-zA-Z0-9]*"
 _VARIABLE: Final = re.compile(rf"\$(?:(\$)|({_NAME})|\{{({_NAME})(?:\}}|(:?[-?+])))?", re.ASCII)

@@ -7,7 +7,6 @@ from typing import Any, Final
 
 import click
 
-from swarmd.api.labels import STACK
 from swarmd.api.protos.revisions_pb2 import (
     FileChoices,
     ListStackRevisionsRequest,
@@ -28,6 +27,7 @@ from swarmd.ctl.stacks import attempts
 from swarmd.ctl.stacks.sources import STDIN, Sources, absolute
 from swarmd.ctl.supervisord import detection
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmError
+from swarmd.rules.labels import STACK
 
 _FILE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 

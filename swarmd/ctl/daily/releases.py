@@ -3,8 +3,6 @@
 import click
 
 from swarmd import api
-from swarmd.api.program_names import Match, name_of
-from swarmd.api.releases import revisions
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.programs import read_names
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
@@ -26,6 +24,8 @@ from swarmd.errors import (
     UnknownNameError,
 )
 from swarmd.rpc import rollbacks
+from swarmd.rules.program_names import Match, name_of
+from swarmd.rules.releases import revisions
 
 
 def _parse_revision(ctx: click.Context, param: click.Parameter, text: str | None) -> object:

@@ -8,9 +8,6 @@ import click
 from google.protobuf import json_format
 
 from swarmd import api
-from swarmd.api import labels
-from swarmd.api.runtime import secret_env
-from swarmd.api.settings import options, service_warnings, spec_defaults
 from swarmd.common.environment import UNBUFFERED
 from swarmd.ctl.client.artifacts import resolve_artifact_flags
 from swarmd.ctl.client.connection import connect, reporting_call_errors
@@ -27,6 +24,9 @@ from swarmd.ctl.settings import Settings
 from swarmd.ctl.stacks import file_variables
 from swarmd.ctl.values import PairStrings, WholeString, flatten
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules import labels
+from swarmd.rules.runtime import secret_env
+from swarmd.rules.settings import options, service_warnings, spec_defaults
 from swarmd.system import time_zone
 
 _COMMON: Final = (

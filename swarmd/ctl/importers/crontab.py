@@ -7,14 +7,14 @@ import re
 import shlex
 from typing import Any, Final, NamedTuple
 
-from swarmd.api import labels
-from swarmd.api.jobs import calendars
-from swarmd.api.settings.options import OPTIONS
 from swarmd.ctl.importers.directives import Directive, Notice, Section
 from swarmd.ctl.importers.draft import Draft, Service, service_name
 from swarmd.ctl.importers.owners import Owner
 from swarmd.ctl.importers.placeholders import render_templates
 from swarmd.ctl.importers.sources import ConversionError, Location, Source
+from swarmd.rules import labels
+from swarmd.rules.jobs import calendars
+from swarmd.rules.settings.options import OPTIONS
 
 _ASSIGNMENT: Final = re.compile(r"""(["']?)([^\s="']+)\1\s*=\s*(.*)""")
 _TIME_FIELDS: Final = 5

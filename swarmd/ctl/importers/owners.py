@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.ctl.importers.directives import Notice
 from swarmd.ctl.importers.sources import Location
+from swarmd.rules.runtime.host_tasks import DEFAULT_PATH
 
 ROOT: Final = ("root", "0")
 

@@ -13,9 +13,6 @@ from typing import Any, Final
 
 from supervisor.datatypes import RestartUnconditionally, RestartWhenExitUnexpected
 
-from swarmd.api import labels, supervisor_programs
-from swarmd.api.networking import sockets
-from swarmd.api.settings.options import OPTIONS
 from swarmd.ctl.compose import commands
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.importers import supervisor_keys, supervisor_logging
@@ -31,6 +28,9 @@ from swarmd.ctl.importers.draft import (
 from swarmd.ctl.importers.owners import ROOT, Owner
 from swarmd.ctl.importers.placeholders import render_templates, split_variables, variable_names
 from swarmd.ctl.importers.supervisor_file import PROGRAM_SECTIONS, Config, Program
+from swarmd.rules import labels, supervisor_programs
+from swarmd.rules.networking import sockets
+from swarmd.rules.settings.options import OPTIONS
 
 _DEFAULT_UMASK: Final = 0o022
 _COMMAND_PIECE: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|(?:\\.|[^\s'"\\])+""", re.DOTALL)

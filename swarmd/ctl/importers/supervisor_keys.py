@@ -8,9 +8,6 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import supervisor_programs
-from swarmd.api.lifecycle import health_checks
-from swarmd.api.settings.options import OPTIONS, InvalidOptionError
 from swarmd.ctl.compose import short_syntax
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.validators import Diagnostics, Duration, Integer, Size, Validator
@@ -18,6 +15,9 @@ from swarmd.ctl.importers import placeholders
 from swarmd.ctl.importers.directives import Directive
 from swarmd.ctl.importers.supervisor_file import KEY_PREFIX, PROGRAM_SECTIONS, Config, Program
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules import supervisor_programs
+from swarmd.rules.lifecycle import health_checks
+from swarmd.rules.settings.options import OPTIONS, InvalidOptionError
 
 _PREFIX: Final = f"{KEY_PREFIX}_"
 _COMMAND_VARIABLE: Final = "SUPERVISOR_HEALTH_COMMAND"

@@ -3,10 +3,10 @@
 import re
 from typing import Any, Final
 
-from swarmd.api.runtime import log_drivers
 from swarmd.ctl.importers.draft import byte_size
 from swarmd.ctl.importers.placeholders import render_templates, split_variables, variable_names
 from swarmd.ctl.importers.supervisor_file import Program
+from swarmd.rules.runtime import log_drivers
 
 DISABLED: Final = ("0", "false", "no", "off")
 HINTS: Final = {

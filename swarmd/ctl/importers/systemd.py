@@ -5,10 +5,6 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from swarmd.api import labels
-from swarmd.api.lifecycle import dependencies
-from swarmd.api.runtime import host_tasks
-from swarmd.api.settings.options import OPTIONS
 from swarmd.ctl.importers import (
     systemd_calendar,
     systemd_command,
@@ -25,6 +21,10 @@ from swarmd.ctl.importers.sources import ConversionError
 from swarmd.ctl.importers.systemd_file import Unit
 from swarmd.ctl.importers.systemd_filesystem import FileSystem
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import dependencies
+from swarmd.rules.runtime import host_tasks
+from swarmd.rules.settings.options import OPTIONS
 
 _DEFAULT_STOP_SECONDS: Final = 90
 _DEFAULT_RESTART_SECONDS: Final = 0.1

@@ -3,12 +3,12 @@
 import re
 from typing import Final
 
-from swarmd.api import labels
-from swarmd.api.jobs import calendars
 from swarmd.ctl.importers import systemd_syntax
 from swarmd.ctl.importers.draft import duration
 from swarmd.ctl.importers.sources import ConversionError
 from swarmd.ctl.importers.systemd_file import Unit
+from swarmd.rules import labels
+from swarmd.rules.jobs import calendars
 
 _SHORTHANDS: Final = {
     "minutely": "* * * * *",

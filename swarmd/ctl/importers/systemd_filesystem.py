@@ -14,11 +14,11 @@ from functools import cached_property, partial
 from pathlib import PurePosixPath
 from typing import Any, Final
 
-from swarmd.api.settings.options import OPTIONS
 from swarmd.ctl.importers import systemd_syntax as syntax
 from swarmd.ctl.importers.directives import Directive, UnsupportedValueError
 from swarmd.ctl.importers.placeholders import render_templates
 from swarmd.ctl.importers.systemd_file import Unit
+from swarmd.rules.settings.options import OPTIONS
 
 
 class _Kind(enum.IntEnum):

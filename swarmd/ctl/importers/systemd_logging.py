@@ -2,10 +2,10 @@
 
 from typing import Any, Final
 
-from swarmd.api.runtime import log_drivers
 from swarmd.ctl.importers.directives import Directive, UnsupportedValueError
 from swarmd.ctl.importers.placeholders import render_templates
 from swarmd.ctl.importers.systemd_file import Unit
+from swarmd.rules.runtime import log_drivers
 
 _KEYS: Final = {"stdout": "StandardOutput", "stderr": "StandardError"}
 _JOURNAL: Final = ("journal", "syslog")  # systemd treats them alike

@@ -8,15 +8,15 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any, Final
 
-from swarmd.api import labels
-from swarmd.api.runtime import capabilities
-from swarmd.api.settings.options import OPTIONS
 from swarmd.ctl.importers import systemd_syntax as syntax
 from swarmd.ctl.importers.directives import Section, UnsupportedValueError
 from swarmd.ctl.importers.draft import byte_size, ulimit
 from swarmd.ctl.importers.placeholders import render_templates
 from swarmd.ctl.importers.systemd_command import VARIABLE_NAME
 from swarmd.ctl.importers.systemd_file import Unit
+from swarmd.rules import labels
+from swarmd.rules.runtime import capabilities
+from swarmd.rules.settings.options import OPTIONS
 
 _SIZE_LIMITS: Final = ("FSIZE", "DATA", "STACK", "CORE", "RSS", "AS", "MEMLOCK", "MSGQUEUE")
 _OTHER_LIMITS: Final = ("NOFILE", "NPROC", "SIGPENDING", "RTPRIO", "NICE", "CPU", "RTTIME")

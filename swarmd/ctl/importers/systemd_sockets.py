@@ -3,12 +3,12 @@
 import posixpath
 from typing import Any, Final
 
-from swarmd.api.networking import sockets
-from swarmd.api.networking.sockets import Address, TcpAddress, UnixAddress
 from swarmd.ctl.importers import systemd_syntax as syntax
 from swarmd.ctl.importers.directives import UnsupportedValueError
 from swarmd.ctl.importers.sources import ConversionError
 from swarmd.ctl.importers.systemd_file import Unit
+from swarmd.rules.networking import sockets
+from swarmd.rules.networking.sockets import Address, TcpAddress, UnixAddress
 
 HINTS: Final = {
     "Listen*": "only TCP and Unix stream sockets are passed",

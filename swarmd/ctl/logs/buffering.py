@@ -7,12 +7,12 @@ from typing import Final
 import click
 
 from swarmd import api
-from swarmd.api.program_names import name_of
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.reconnection import optional
 from swarmd.ctl.client.resolve import list_all
 from swarmd.ctl.logs.sources import has_lines
 from swarmd.ctl.output import words
+from swarmd.rules.program_names import name_of
 
 _PYTHON: Final = re.compile(
     r"(?<![\w.-])(python[\d.]*|gunicorn|uvicorn|celery|flask|rq|django-admin)(?![\w/.-])|\.py\b"

@@ -10,13 +10,14 @@ from urllib.parse import quote
 import click
 
 from swarmd import api
-from swarmd.api import labels, times
-from swarmd.api.runtime import task_logs
+from swarmd.api import times
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache, display_name
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import is_terminal, use_color
 from swarmd.ctl.output.table import printable
+from swarmd.rules import labels
+from swarmd.rules.runtime import task_logs
 
 _COLORS: Final = ("cyan", "yellow", "green", "magenta", "blue", "bright_cyan", "bright_yellow")
 _SHORT_ID_LENGTH: Final = 12

@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from swarmd import api
-from swarmd.api.runtime import task_logs
 from swarmd.ctl.client import programs
 from swarmd.ctl.client.connection import CALL_TIMEOUT_SECONDS, Control
 from swarmd.ctl.client.resolve import (
@@ -19,6 +18,7 @@ from swarmd.ctl.client.resolve import (
     resolve,
 )
 from swarmd.errors import NotFoundError
+from swarmd.rules.runtime import task_logs
 
 _REPLICA: Final = re.compile(r"(.+)\.([1-9][0-9]{0,8})")
 _TASK_ID: Final = re.compile(  # alone, or in the prefix of a line

@@ -15,7 +15,6 @@ import click
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.runtime import task_logs
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.reconnection import wait_for_manager
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
@@ -28,6 +27,7 @@ from swarmd.ctl.logs.sources import Sources, find_sources
 from swarmd.ctl.logs.tails import ReplicaTails
 from swarmd.ctl.logs.times import parse_time
 from swarmd.errors import ExitStatus
+from swarmd.rules.runtime import task_logs
 
 _DELIVERY_SECONDS: Final = 2.0  # for lines written just before --until
 _NO_LINES: Final = -1  # see _parse_tail

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from swarmd import api
-from swarmd.api.runtime import task_logs
+from swarmd.rules.runtime import task_logs
 
 
 class ReplicaTails:

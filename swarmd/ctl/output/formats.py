@@ -114,7 +114,7 @@ def render_template(
     template: str, values: Row, functions: Mapping[str, Function] | None = None
 ) -> str:
     """Render a Go template, expanding tab and newline escapes. Raise BadParameter if invalid."""
-    from swarmd.api.templates import Struct, TemplateError, expand  # noqa: PLC0415 - deferred for startup time
+    from swarmd.rules.templates import Struct, TemplateError, expand  # noqa: PLC0415 - deferred for startup time
 
     text = template.replace(r"\t", "\t").replace(r"\n", "\n")
     try:

@@ -4,11 +4,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackRevision
-from swarmd.api.releases.spec_diff import Difference, describe
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.formats import show_list
 from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable
+from swarmd.rules.releases.spec_diff import Difference, describe
 
 _TITLES: Final = {
     "Revision": "REVISION",

@@ -6,19 +6,11 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, services, times
+from swarmd.api import services, times
 from swarmd.api import tasks as api_tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.display.words import counted
-from swarmd.api.networking import listening
 from swarmd.api.protos.explain_pb2 import ExplainServiceRequest, NodeVerdict, Placement
 from swarmd.api.protos.states_pb2 import ServiceState
-from swarmd.api.releases import canaries
-from swarmd.api.releases.reports import summarize
-from swarmd.api.releases.verdicts import Progress
-from swarmd.api.replicas import failures
-from swarmd.api.scheduling import node_problems
-from swarmd.api.scheduling.placement_keys import unmet
 from swarmd.common.concurrency import time_limit
 from swarmd.common.text import strip_colors
 from swarmd.ctl.client.connection import Control
@@ -27,6 +19,15 @@ from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.views.explanations import problem_lines
 from swarmd.ctl.views.states import get_state
+from swarmd.rules import labels
+from swarmd.rules.display.words import counted
+from swarmd.rules.networking import listening
+from swarmd.rules.releases import canaries
+from swarmd.rules.releases.reports import summarize
+from swarmd.rules.releases.verdicts import Progress
+from swarmd.rules.replicas import failures
+from swarmd.rules.scheduling import node_problems
+from swarmd.rules.scheduling.placement_keys import unmet
 
 _MAX_LOG_LINES: Final = 5
 _OPTIONAL_SECONDS: Final = 3.0  # logs and node problems must not delay the result for long

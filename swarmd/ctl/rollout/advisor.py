@@ -6,13 +6,13 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from swarmd import api
-from swarmd.api.releases.verdicts import Progress
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.advice import explain_wait, list_node_problems
 from swarmd.ctl.rollout.progress import ProgressDisplay
 from swarmd.ctl.rollout.separations import list_separations
+from swarmd.rules.releases.verdicts import Progress
 
 _BLOCKED_ADVICE_SECONDS: Final = 5.0
 """Time to wait before explaining a delay, if tasks report errors."""

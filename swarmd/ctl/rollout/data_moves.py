@@ -9,11 +9,11 @@ import click
 from grpc import aio
 
 from swarmd.api.protos.data_pb2 import DataMove, GetDataMoveRequest
-from swarmd.api.runtime import replica_data
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.reconnection import wait_for_manager
 from swarmd.ctl.output.render import format_size
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules.runtime import replica_data
 
 _POLL_SECONDS: Final = 0.1
 _PROGRESS_SECONDS: Final = 5.0

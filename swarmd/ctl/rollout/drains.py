@@ -7,12 +7,12 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.lifecycle import moves
 from swarmd.api.protos.maintenance_pb2 import PlanRequest, TaskChange
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_tasks
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.moves import follow
+from swarmd.rules.lifecycle import moves
 
 
 async def predict(control: Control, node: api.Node) -> list[TaskChange]:

@@ -9,12 +9,8 @@ from typing import Final
 import click
 
 from swarmd import api
-from swarmd.api.display.next_run import format_next_run
-from swarmd.api.jobs import runs
-from swarmd.api.program_names import name_of
 from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
-from swarmd.api.releases import deployments
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.deployments import (
     NO_LIMIT_SECONDS,
@@ -32,6 +28,10 @@ from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.progress import ProgressDisplay
 from swarmd.ctl.rollout.unclean_stops import UncleanStops
 from swarmd.errors import ExitStatus
+from swarmd.rules.display.next_run import format_next_run
+from swarmd.rules.jobs import runs
+from swarmd.rules.program_names import name_of
+from swarmd.rules.releases import deployments
 
 _LOG_SECONDS: Final = 15.0
 

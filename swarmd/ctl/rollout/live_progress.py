@@ -7,10 +7,10 @@ from rich.live import Live
 from rich.text import Text
 
 from swarmd import api
-from swarmd.api.releases.reports import summarize
-from swarmd.api.releases.verdicts import Progress, Verdict
 from swarmd.ctl.output.render import color_state
 from swarmd.ctl.output.table import printable
+from swarmd.rules.releases.reports import summarize
+from swarmd.rules.releases.verdicts import Progress, Verdict
 
 
 def start() -> Live:

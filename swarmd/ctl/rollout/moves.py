@@ -10,14 +10,9 @@ from typing import Final
 import click
 
 from swarmd import api
-from swarmd.api import defaults, nodes, tasks
+from swarmd.api import nodes, tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.display.words import counted
-from swarmd.api.lifecycle import moves
-from swarmd.api.lifecycle.moves import Outcome, State
 from swarmd.api.protos.maintenance_pb2 import TaskChange
-from swarmd.api.scheduling import pairs
-from swarmd.api.settings import options
 from swarmd.common.concurrency import time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
@@ -25,6 +20,12 @@ from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.unclean_stops import UncleanStops
 from swarmd.errors import SwarmError
 from swarmd.rpc.lists import get_status_name
+from swarmd.rules import defaults
+from swarmd.rules.display.words import counted
+from swarmd.rules.lifecycle import moves
+from swarmd.rules.lifecycle.moves import Outcome, State
+from swarmd.rules.scheduling import pairs
+from swarmd.rules.settings import options
 
 _MIN_POLL_SECONDS: Final = 0.05
 _MAX_POLL_SECONDS: Final = 0.5

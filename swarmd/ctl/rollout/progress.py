@@ -11,8 +11,8 @@ from collections.abc import Iterator
 import click
 
 from swarmd import api
-from swarmd.api.releases.verdicts import Progress
 from swarmd.ctl.output.table import printable
+from swarmd.rules.releases.verdicts import Progress
 
 _INTERRUPT_HINT = "Ctrl+C stops waiting, not the service"
 

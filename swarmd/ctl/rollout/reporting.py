@@ -8,12 +8,12 @@ import click
 
 from swarmd.api import times
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.api.releases import deployments
 from swarmd.ctl.command_line.warning import WARNING_PREFIX, format_warning
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped, to_json
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.options import Options
+from swarmd.rules.releases import deployments
 
 _CHANGES: Final = {
     Deployment.NONE: ("none", "Unchanged service {name} (id: {id})"),

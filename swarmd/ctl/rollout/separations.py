@@ -6,9 +6,9 @@ from itertools import groupby
 
 from grpc import aio
 
-from swarmd.api.scheduling import localhost
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_tasks
+from swarmd.rules.scheduling import localhost
 
 
 async def list_separations(control: Control, service_ids: Collection[str]) -> list[str]:

@@ -8,14 +8,7 @@ import click
 
 from swarmd import api
 from swarmd.api import services
-from swarmd.api.display.next_run import format_next_run
-from swarmd.api.jobs import runs
-from swarmd.api.program_names import name_of
 from swarmd.api.protos.deployments_pb2 import AwaitChangesRequest, Deployment
-from swarmd.api.releases import deployments, revisions
-from swarmd.api.releases.payload_versions import superseded_warnings
-from swarmd.api.releases.reports import summarize
-from swarmd.api.releases.verdicts import Progress
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.reconnection import optional
 from swarmd.ctl.client.resolve import list_all
@@ -27,6 +20,13 @@ from swarmd.ctl.rollout.advice import describe_recovery, explain_wait
 from swarmd.ctl.rollout.advisor import warn_of_node_problems
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.unclean_stops import UncleanStops
+from swarmd.rules.display.next_run import format_next_run
+from swarmd.rules.jobs import runs
+from swarmd.rules.program_names import name_of
+from swarmd.rules.releases import deployments, revisions
+from swarmd.rules.releases.payload_versions import superseded_warnings
+from swarmd.rules.releases.reports import summarize
+from swarmd.rules.releases.verdicts import Progress
 
 Change = AwaitChangesRequest.Change
 Result = tuple[api.Service, Progress]

@@ -10,16 +10,16 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api import nodes, tasks
-from swarmd.api.display import unclean_stops
-from swarmd.api.display.words import counted
 from swarmd.api.enums import ANY_ACTION
-from swarmd.api.networking import domains
 from swarmd.common.concurrency import background, time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_tasks
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable
 from swarmd.errors import SwarmError
+from swarmd.rules.display import unclean_stops
+from swarmd.rules.display.words import counted
+from swarmd.rules.networking import domains
 
 _MARGIN_SECONDS: Final = 10.0
 _QUIET_SECONDS: Final = 3.0

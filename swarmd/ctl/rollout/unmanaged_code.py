@@ -3,12 +3,12 @@
 from collections.abc import Iterable
 
 from swarmd import api
-from swarmd.api import services, supervisor_programs
-from swarmd.api.lifecycle import stopping
-from swarmd.api.program_names import name_of
-from swarmd.api.runtime import images
-from swarmd.api.settings import options
+from swarmd.api import images, services
 from swarmd.ctl.output import words
+from swarmd.rules import supervisor_programs
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.program_names import name_of
+from swarmd.rules.settings import options
 
 
 def describe_rollback(restored: Iterable[api.Service]) -> str:

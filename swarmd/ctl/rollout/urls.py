@@ -9,15 +9,15 @@ import click
 from grpc import aio
 
 from swarmd import api
-from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.proxy_pb2 import DomainStatus
-from swarmd.api.settings import options
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.domains import wait_for_domains
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.ctl.output.table import printable
 from swarmd.errors import SwarmError
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.settings import options
 
 _WAIT_SECONDS: Final = 20.0
 

@@ -12,24 +12,9 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import grants, networks
-from swarmd.api.labels import (
-    FILES_NODE,
-    IMAGE_ID,
-    IMAGE_TAG,
-    REPLACED_IMAGES,
-    STACK_IMAGE,
-    VERSION_OF,
-)
-from swarmd.api.lifecycle import manual_changes
-from swarmd.api.networking import domains
+from swarmd.api import networks
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.revisions_pb2 import GetSecretMatchRequest
-from swarmd.api.releases import artifacts, canaries
-from swarmd.api.releases.equivalence import keep_stored_form
-from swarmd.api.releases.payload_versions import base_name, next_version
-from swarmd.api.runtime import confinement, replica_data, secret_env
-from swarmd.api.settings import service_warnings, spec_defaults
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.artifacts import pin_artifacts
 from swarmd.ctl.client.connection import Control
@@ -44,6 +29,22 @@ from swarmd.errors import (
     InvalidArgumentError,
     NotFoundError,
 )
+from swarmd.rules import grants
+from swarmd.rules.labels import (
+    FILES_NODE,
+    IMAGE_ID,
+    IMAGE_TAG,
+    REPLACED_IMAGES,
+    STACK_IMAGE,
+    VERSION_OF,
+)
+from swarmd.rules.lifecycle import manual_changes
+from swarmd.rules.networking import domains
+from swarmd.rules.releases import artifacts, canaries
+from swarmd.rules.releases.equivalence import keep_stored_form
+from swarmd.rules.releases.payload_versions import base_name, next_version
+from swarmd.rules.runtime import confinement, replica_data, secret_env
+from swarmd.rules.settings import service_warnings, spec_defaults
 
 PAYLOAD_KINDS: Final = ("secret", "config")
 

@@ -5,13 +5,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import services
-from swarmd.api.display.words import counted
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import manual_changes, reloads
 from swarmd.api.protos import revisions_pb2 as messages
-from swarmd.api.releases import _builds, revisions, spec_diff
-from swarmd.api.runtime import secret_env
-from swarmd.api.settings import options
 from swarmd.common import masking
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_stack_objects, list_tasks
@@ -20,6 +14,12 @@ from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.history import format_differences
 from swarmd.ctl.stacks import deploy
 from swarmd.ctl.views.rows import natural_sort_key
+from swarmd.rules.display.words import counted
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import manual_changes, reloads
+from swarmd.rules.releases import _builds, revisions, spec_diff
+from swarmd.rules.runtime import secret_env
+from swarmd.rules.settings import options
 
 _NEW: Final = "(new) "  # with a name, it stands for an ID that does not exist yet
 

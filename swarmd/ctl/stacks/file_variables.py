@@ -5,10 +5,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from swarmd.api.runtime import env_files
 from swarmd.ctl.compose.project import read_file
 from swarmd.ctl.compose.text import MAX_FILE_BYTES
 from swarmd.errors import InvalidArgumentError, SwarmError
+from swarmd.rules.runtime import env_files
 
 
 class FileVariables(NamedTuple):

@@ -9,15 +9,15 @@ from swarmd import api
 from swarmd.api.protos.access_pb2 import GetIdentityRequest
 from swarmd.api.protos.data_pb2 import ListDataRequest
 from swarmd.api.protos.programs_pb2 import GetTargetsRequest
-from swarmd.api.runtime import replica_data
-from swarmd.api.settings import options, spec_defaults
-from swarmd.api.settings.spec_defaults import FIRST_NODE, TIME_ZONE, USER, Kept, Source
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.stacks import limited
 from swarmd.rpc.local_socket import invoking_user
 from swarmd.rpc.sockets import user_name
+from swarmd.rules.runtime import replica_data
+from swarmd.rules.settings import options, spec_defaults
+from swarmd.rules.settings.spec_defaults import FIRST_NODE, TIME_ZONE, USER, Kept, Source
 
 
 async def choose(control: Control, stack: str, source: Source, *, is_cluster: bool) -> Kept | None:

@@ -7,19 +7,20 @@ from typing import Any
 from grpc import StatusCode, aio
 
 from swarmd import api
-from swarmd.api import grants, nodes
-from swarmd.api.lifecycle import manual_changes
+from swarmd.api import nodes
 from swarmd.api.protos.access_pb2 import GetIdentityRequest, Grant
 from swarmd.api.protos.deployments_pb2 import GetDeploymentCheckRequest
-from swarmd.api.releases import artifacts
-from swarmd.api.releases.equivalence import keep_stored_form
-from swarmd.api.settings import kinds, options
-from swarmd.api.settings.spec_defaults import KEEP_VOLUMES
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_stack_objects
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.stacks import deploy
 from swarmd.errors import InvalidArgumentError, PermissionDeniedError
+from swarmd.rules import grants
+from swarmd.rules.lifecycle import manual_changes
+from swarmd.rules.releases import artifacts
+from swarmd.rules.releases.equivalence import keep_stored_form
+from swarmd.rules.settings import kinds, options
+from swarmd.rules.settings.spec_defaults import KEEP_VOLUMES
 
 
 async def find_grants(control: Control, stack: str) -> list[Grant] | None:

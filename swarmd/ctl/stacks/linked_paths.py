@@ -4,11 +4,11 @@ import re
 from pathlib import Path
 
 from swarmd import api
-from swarmd.api import labels
-from swarmd.api.runtime import images
+from swarmd.api import images
 from swarmd.ctl import release_links
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.stacks.sources import as_text
+from swarmd.rules import labels
 
 
 def label_services(stack: Stack, directory: Path) -> None:

@@ -4,14 +4,15 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import labels
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import stopping
-from swarmd.api.releases import _builds
-from swarmd.api.runtime import anonymous_volumes, images
+from swarmd.api import images
 from swarmd.ctl.stacks import local_engine
 from swarmd.features import docker_objects
 from swarmd.features.docker_objects import is_same_build
+from swarmd.rules import labels
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.releases import _builds
+from swarmd.rules.runtime import anonymous_volumes
 
 _MAX_REPLACED: Final = 50
 

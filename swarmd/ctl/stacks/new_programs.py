@@ -4,12 +4,8 @@ from collections.abc import Sequence
 from functools import partial
 
 from swarmd import api
-from swarmd.api import nodes
-from swarmd.api.display import host_defaults
-from swarmd.api.lifecycle import stopping
+from swarmd.api import images, nodes
 from swarmd.api.protos.programs_pb2 import GetTargetsRequest
-from swarmd.api.runtime import images
-from swarmd.api.scheduling.engines import EngineKind
 from swarmd.common.clock import SystemClock
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_named, list_stack_objects
@@ -18,6 +14,9 @@ from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output import words
 from swarmd.ctl.stacks import new_volumes
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules.display import host_defaults
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.scheduling.engines import EngineKind
 
 
 async def check(

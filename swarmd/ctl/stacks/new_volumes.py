@@ -6,13 +6,13 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, nodes, volumes
-from swarmd.api.runtime import images
+from swarmd.api import images, nodes
 from swarmd.common.clock import Clock
 from swarmd.ctl.output import words
 from swarmd.ctl.stacks import local_engine
 from swarmd.errors import FailedPreconditionError
 from swarmd.features import docker_objects
+from swarmd.rules import labels, volumes
 
 _REPORT_SECONDS: Final = 25.0  # An agent lists its volumes every 20 seconds.
 

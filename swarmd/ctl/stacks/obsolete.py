@@ -3,14 +3,14 @@
 from collections.abc import Mapping
 
 from swarmd import api
-from swarmd.api import supervisor_programs
-from swarmd.api.lifecycle import stopping
-from swarmd.api.settings import options
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.stacks.deploy import obsolete_services
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules import supervisor_programs
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.settings import options
 
 
 def check(desired: Stack, existing: Mapping[str, api.Service], *, refuses_renames: bool) -> None:

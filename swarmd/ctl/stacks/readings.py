@@ -8,8 +8,8 @@ from dataclasses import replace
 from typing import Final
 
 from swarmd import api
+from swarmd.api import images
 from swarmd.api.protos.revisions_pb2 import GetSecretMatchRequest
-from swarmd.api.runtime import images
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.secret_versions import latest_versions
 from swarmd.ctl.compose.errors import ComposeError

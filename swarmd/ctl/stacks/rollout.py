@@ -5,10 +5,9 @@ from collections.abc import Container, Sequence
 import click
 
 from swarmd import api
+from swarmd.api import images
 from swarmd.api.protos.deployments_pb2 import StartDeploymentRequest
 from swarmd.api.protos.programs_pb2 import ListProgramsRequest
-from swarmd.api.runtime import images
-from swarmd.api.settings import cluster_warnings
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.domains import check_domains
 from swarmd.ctl.client.reconnection import optional
@@ -24,6 +23,7 @@ from swarmd.ctl.rollout.urls import show_urls
 from swarmd.ctl.stacks import attempts, new_programs
 from swarmd.ctl.stacks.deploy import DeploySettings, network_warnings, prepare
 from swarmd.ctl.stacks.dry_run import describe_deployment, list_differences
+from swarmd.rules.settings import cluster_warnings
 
 
 async def preview(

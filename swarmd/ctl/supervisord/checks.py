@@ -17,15 +17,15 @@ from typing import Any, Final
 import psutil
 
 from swarmd import api
-from swarmd.api import supervisor_programs
-from swarmd.api.networking.sockets import Address, TcpAddress, UnixAddress
-from swarmd.api.runtime.host_tasks import DEFAULT_PATH
-from swarmd.api.settings import options
 from swarmd.ctl.supervisord import log_files, programs, unit_paths
 from swarmd.ctl.supervisord.settings import EndpointSettings, find_user
 from swarmd.ctl.supervisord.source import Source
 from swarmd.ctl.supervisord.unit_paths import Use
 from swarmd.errors import FailedPreconditionError, SwarmError
+from swarmd.rules import supervisor_programs
+from swarmd.rules.networking.sockets import Address, TcpAddress, UnixAddress
+from swarmd.rules.runtime.host_tasks import DEFAULT_PATH
+from swarmd.rules.settings import options
 from swarmd.state.unit_view import UnitView
 from swarmd.system.files import log_paths
 from swarmd.system.files.file_access import as_user

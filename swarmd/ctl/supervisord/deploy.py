@@ -8,9 +8,7 @@ from typing import Final
 import click
 
 from swarmd import api
-from swarmd.api.labels import STACK
 from swarmd.api.protos.deployments_pb2 import StartDeploymentRequest
-from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_labelled, list_stack_objects
 from swarmd.ctl.command_line.warning import warn
@@ -22,6 +20,8 @@ from swarmd.ctl.supervisord import detached, local_node, move, operations, repai
 from swarmd.ctl.supervisord.plan import Plan, make_plan
 from swarmd.ctl.supervisord.settings import EndpointSettings
 from swarmd.errors import FailedPreconditionError, SwarmError
+from swarmd.rules.labels import STACK
+from swarmd.rules.settings.node_reports import wait_for_reports
 from swarmd.state.mirror import read_report
 from swarmd.state.stack_gates import Gate
 from swarmd.state.stack_units import StackUnit

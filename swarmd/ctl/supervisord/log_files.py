@@ -9,12 +9,12 @@ from dataclasses import replace
 from pathlib import Path
 
 from swarmd import api
-from swarmd.api.supervisor_programs import AUTO_LOG_MARK
 from swarmd.ctl.importers.directives import Directive
 from swarmd.ctl.importers.supervisor_file import Config, Process, Program
 from swarmd.ctl.importers.supervisor_logging import DISCARDED
 from swarmd.ctl.supervisord import programs
 from swarmd.ctl.supervisord.settings import EndpointSettings, find_user
+from swarmd.rules.supervisor_programs import AUTO_LOG_MARK
 from swarmd.state import unit_view
 from swarmd.state.state_dir import StateDir
 from swarmd.system.files import log_paths, trusted_paths

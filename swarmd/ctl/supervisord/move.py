@@ -22,10 +22,8 @@ from supervisor.states import RUNNING_STATES, ProcessStates
 from supervisor.xmlrpc import SupervisorTransport
 
 from swarmd import api
-from swarmd.api import labels, supervisor_programs, tasks
-from swarmd.api.lifecycle import stopping, task_restarts
+from swarmd.api import tasks
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
-from swarmd.api.settings import options as service_options
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_named, list_stack_objects, list_tasks
 from swarmd.ctl.output import words
@@ -49,6 +47,9 @@ from swarmd.ctl.supervisord.predecessor import Predecessor
 from swarmd.ctl.supervisord.settings import EndpointSettings, server_url
 from swarmd.ctl.supervisord.source import Source
 from swarmd.errors import FailedPreconditionError, SwarmError
+from swarmd.rules import labels, supervisor_programs
+from swarmd.rules.lifecycle import stopping, task_restarts
+from swarmd.rules.settings import options as service_options
 from swarmd.state.mirror import read_report
 from swarmd.state.stack_gates import Gate
 from swarmd.state.stack_units import StackUnit

@@ -11,16 +11,13 @@ from random import SystemRandom
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, tasks
-from swarmd.api.lifecycle import stopping
+from swarmd.api import tasks
 from swarmd.api.protos.deployments_pb2 import (
     Deployment,
     GetDeploymentRequest,
     StartOperationRequest,
 )
 from swarmd.api.protos.revisions_pb2 import ListStackRevisionsRequest, RevisionNote
-from swarmd.api.releases import deployments, revisions
-from swarmd.api.replicas import failures, slots
 from swarmd.common import ids
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.objects import wrap_rpc_error
@@ -29,6 +26,10 @@ from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.stacks import deploy
 from swarmd.ctl.stacks.dry_run import describe_deployment
 from swarmd.errors import NotFoundError
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.releases import deployments, revisions
+from swarmd.rules.replicas import failures, slots
 
 DEPLOY_SETTINGS: Final = deploy.DeploySettings(prune=False, credentials={}, resolve_image="never")
 Selection = Mapping[str, Collection[int]]

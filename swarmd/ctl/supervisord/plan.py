@@ -13,8 +13,6 @@ from typing import Any, Final
 import psutil
 
 from swarmd import api
-from swarmd.api.networking.sockets import Address
-from swarmd.api.settings import options
 from swarmd.common.text import is_unicode
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.importers import owners, supervisor, supervisor_file
@@ -33,6 +31,8 @@ from swarmd.ctl.supervisord.settings import (
 from swarmd.ctl.supervisord.source import Source, build
 from swarmd.errors import FailedPreconditionError, PermissionDeniedError
 from swarmd.launcher import swarmd_command
+from swarmd.rules.networking.sockets import Address
+from swarmd.rules.settings import options
 from swarmd.state.mirror import read_report
 from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import StateDir

@@ -4,10 +4,10 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import templates
-from swarmd.api.lifecycle import stopping
-from swarmd.api.runtime import log_drivers
-from swarmd.api.supervisor_programs import identify
+from swarmd.rules import templates
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.runtime import log_drivers
+from swarmd.rules.supervisor_programs import identify
 
 STREAMS: Final = ("stdout", "stderr")
 

@@ -7,9 +7,8 @@ from typing import Final
 
 from grpc import aio
 
-from swarmd.api import supervisor_programs, tasks
+from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.common.concurrency import time_limit
 from swarmd.ctl.client.connection import CALL_TIMEOUT_SECONDS, Control
@@ -19,6 +18,8 @@ from swarmd.ctl.supervisord import move, operations, programs, unit
 from swarmd.ctl.supervisord.plan import Plan
 from swarmd.ctl.supervisord.predecessor import Predecessor
 from swarmd.errors import SwarmError
+from swarmd.rules import supervisor_programs
+from swarmd.rules.lifecycle import stopping
 from swarmd.state.stack_gates import Gate, Phase
 from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import StateDir

@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from swarmd import api
-from swarmd.api import supervisor_programs
 from swarmd.ctl.supervisord.predecessor import Predecessor
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules import supervisor_programs
 from swarmd.system.files.file_access import User, as_user
 from swarmd.system.service_managers.endpoint_variables import ENDPOINT_VARIABLE
 

@@ -15,7 +15,6 @@ from supervisor.dispatchers import default_handler
 from supervisor.options import EventListenerPoolConfig, ServerOptions
 
 from swarmd import api
-from swarmd.api import supervisor_programs
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.project import LoadContext, load_documents
 from swarmd.ctl.compose.stack import Stack, build_stack
@@ -28,6 +27,7 @@ from swarmd.ctl.importers.supervisor_file import Config, Program
 from swarmd.ctl.supervisord import log_files, unit_settings
 from swarmd.ctl.supervisord.predecessor import Predecessor
 from swarmd.ctl.supervisord.settings import SERVICE, EndpointSettings, find_user
+from swarmd.rules import supervisor_programs
 from swarmd.state.stack_units import StackUnit
 from swarmd.system.files.flushing import flush_user_files
 

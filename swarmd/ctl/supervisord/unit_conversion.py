@@ -2,7 +2,6 @@
 
 from typing import Final
 
-from swarmd.api.settings.options import OPTIONS
 from swarmd.ctl.importers import supervisor, systemd_process
 from swarmd.ctl.importers.directives import Notice
 from swarmd.ctl.importers.draft import Draft
@@ -11,6 +10,7 @@ from swarmd.ctl.importers.supervisor_file import Config
 from swarmd.ctl.importers.systemd_file import Unit
 from swarmd.ctl.supervisord import source, unit_settings
 from swarmd.ctl.supervisord.predecessor import Predecessor
+from swarmd.rules.settings.options import OPTIONS
 
 _LOST: Final = {
     "ExecStartPre ExecStartPost ExecCondition ExecStopPost": "only the unit runs this command",

@@ -7,10 +7,10 @@ from typing import Any, Final, NamedTuple
 from supervisor.datatypes import Automatic
 
 from swarmd import api
-from swarmd.api.networking.sockets import UnixAddress
-from swarmd.api.settings import options
 from swarmd.ctl.supervisord import log_files, programs
 from swarmd.ctl.supervisord.settings import SERVICE, EndpointSettings
+from swarmd.rules.networking.sockets import UnixAddress
+from swarmd.rules.settings import options
 
 _DIRECTORY_ROOTS: Final = {
     "runtime_directory": "/run",

@@ -10,8 +10,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from swarmd.api.runtime import capabilities, env_files
-from swarmd.api.settings.options import BY_LABEL, OPTIONS
 from swarmd.common.text import is_unicode
 from swarmd.ctl.importers import systemd_file, systemd_process, systemd_syntax
 from swarmd.ctl.importers.directives import Directive, Notice, Section
@@ -22,6 +20,8 @@ from swarmd.ctl.supervisord import drop_in
 from swarmd.ctl.supervisord.predecessor import is_supervisord_command, read_place
 from swarmd.ctl.supervisord.settings import EndpointSettings, find_user, is_inherited
 from swarmd.errors import FailedPreconditionError, SwarmError
+from swarmd.rules.runtime import capabilities, env_files
+from swarmd.rules.settings.options import BY_LABEL, OPTIONS
 from swarmd.state.stack_units import DROP_IN_NAME, StackUnit
 from swarmd.system.files import trusted_paths
 from swarmd.system.files.file_access import User

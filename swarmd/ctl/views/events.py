@@ -7,8 +7,7 @@ from typing import Final, NamedTuple, Self
 import click
 
 from swarmd import api
-from swarmd.api import json_form, times
-from swarmd.api.display import journal
+from swarmd.api import times
 from swarmd.api.protos.journal_pb2 import ListJournalRequest, ListJournalResponse
 from swarmd.api.protos.programs_pb2 import ListEventsRequest
 from swarmd.ctl.client.connection import Control
@@ -17,6 +16,8 @@ from swarmd.ctl.logs.times import parse_time
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import show_table
 from swarmd.ctl.views import explanations
+from swarmd.rules import json_form
+from swarmd.rules.display import journal
 
 _DEFAULT_ROWS: Final = 20
 _MAX_ROWS: Final = 1000

@@ -5,9 +5,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.display import journal
 from swarmd.api.enums import enum_name
-from swarmd.api.jobs import runs
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeResponse,
     ExplainServiceResponse,
@@ -17,9 +15,6 @@ from swarmd.api.protos.explain_pb2 import (
 from swarmd.api.protos.journal_pb2 import JournalEntry
 from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.protos.stats_pb2 import TaskStats
-from swarmd.api.scheduling import node_problems
-from swarmd.api.scheduling.engines import EngineKind
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import (
     color_state,
@@ -28,6 +23,11 @@ from swarmd.ctl.output.render import (
 )
 from swarmd.ctl.output.table import Colored
 from swarmd.ctl.views import states
+from swarmd.rules.display import journal
+from swarmd.rules.jobs import runs
+from swarmd.rules.scheduling import node_problems
+from swarmd.rules.scheduling.engines import EngineKind
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.system.processes import oom_kills
 
 _State = api.TaskState

@@ -5,12 +5,13 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, networks, services
+from swarmd.api import networks, services
 from swarmd.api.enums import enum_name
-from swarmd.api.lifecycle import stopping
-from swarmd.api.scheduling import node_problems
 from swarmd.ctl.client.resolve import display_name
 from swarmd.ctl.output.render import color_state, format_age
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.scheduling import node_problems
 
 Fields = dict[str, Any]
 
@@ -179,7 +180,7 @@ def _port_sort_key(port: api.PortConfig) -> tuple[int, int]:
 def _format_port(port: api.PortConfig, service: api.Annotations) -> str:
     address = ""
     if (text := service.labels.get(labels.LISTEN, "")) or port.name:
-        from swarmd.api.networking import listening  # noqa: PLC0415 - deferred for startup time
+        from swarmd.rules.networking import listening  # noqa: PLC0415 - deferred for startup time
 
         address = listening.bind_address(text, port)
     return f"{address or '*'}:{port.published_port}->{port.target_port}/{protocol_name(port)}"

@@ -3,11 +3,11 @@
 import time
 from collections.abc import Iterable
 
-from swarmd.api.display.words import counted
 from swarmd.api.protos.states_pb2 import ListStatesRequest, ServiceState
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.rpc.states import read_states
+from swarmd.rules.display.words import counted
 
 
 async def get_states(

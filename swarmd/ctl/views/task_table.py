@@ -8,7 +8,6 @@ import click
 from swarmd import api
 from swarmd.api import conditions
 from swarmd.api import tasks as api_tasks
-from swarmd.api.display.words import counted
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache
 from swarmd.ctl.output.filtering import (
@@ -29,6 +28,7 @@ from swarmd.ctl.output.render import (
 from swarmd.ctl.output.words import brief_error
 from swarmd.ctl.views import states
 from swarmd.ctl.views.rows import format_task_ports, natural_sort_key, short_image
+from swarmd.rules.display.words import counted
 
 _TITLES: Final = {
     "ID": "ID",

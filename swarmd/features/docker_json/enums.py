@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import volumes
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules import volumes
 
 
 def enum_label(enum: Any, value: int) -> str:

@@ -5,7 +5,6 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.networking import addresses
 from swarmd.errors import InvalidArgumentError
 from swarmd.features.docker_json.field_codecs import (
     BOOL,
@@ -27,6 +26,7 @@ from swarmd.features.docker_json.tables import (
     from_json,
     lowercase_keys,
 )
+from swarmd.rules.networking import addresses
 
 _IPV4_SINCE: Final = 48
 _IPAM_CONFIG: Final[Table] = (

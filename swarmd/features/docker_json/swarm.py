@@ -3,7 +3,6 @@
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults
 from swarmd.errors import InvalidArgumentError
 from swarmd.features.docker_json.enums import CA_PROTOCOLS
 from swarmd.features.docker_json.field_codecs import (
@@ -30,6 +29,7 @@ from swarmd.features.docker_json.tables import (
     from_json,
     to_json,
 )
+from swarmd.rules import defaults
 
 _ORCHESTRATION: Final[Table] = (
     Field("TaskHistoryRetentionLimit", "task_history_retention_limit", INTEGER, always=True),

@@ -5,8 +5,8 @@ import asyncio
 import grpc
 import pytest
 
-from swarmd.api import labels
 from swarmd.rpc.channel import dial_control
+from swarmd.rules import labels
 from tests.support.consistency.quorum import Managers, node_id
 from tests.support.nodes.cluster import wait
 from tests.support.nodes.role_client import Client

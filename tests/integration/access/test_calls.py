@@ -15,10 +15,10 @@ from swarmd.api.protos.journal_pb2 import ListJournalRequest
 from swarmd.api.protos.node_calls_pb2 import CallFrame
 from swarmd.api.protos.revisions_pb2 import RestoreStackRequest
 from swarmd.api.protos.signals_pb2 import SignalRequest
-from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
 from swarmd.rpc.channel import dial_control
 from swarmd.rpc.updates import update_object
+from swarmd.rules.settings import options
 from swarmd.security.identity import UnixAccount
 from tests.fakes.in_process_manager import in_process_manager
 from tests.support.nodes.role_client import METHODS, VALUE, Client

@@ -11,7 +11,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from swarmd import api
-from swarmd.api.labels import STACK
+from swarmd.rules.labels import STACK
 from tests.integration.deployments.stacks import ctl, served, write_release
 from tests.support.nodes.cluster import wait
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from swarmd.api import labels
-from swarmd.api.releases import artifacts
+from swarmd.rules import labels
+from swarmd.rules.releases import artifacts
 from swarmd.state.state_dir import StateDir
 from tests.support.nodes.cluster import RealNode
 from tests.support.nodes.exec_client import run_ctl

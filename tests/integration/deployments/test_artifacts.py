@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.api.settings import options
+from swarmd.rules.settings import options
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive

@@ -7,9 +7,9 @@ from pathlib import Path
 import click
 import pytest
 
-from swarmd.api.settings.options import OPTIONS
 from swarmd.ctl.commands.cluster import parse_external_ca
 from swarmd.ctl.commands.service import change
+from swarmd.rules.settings.options import OPTIONS
 from tests.integration.docker_docs.conftest import Swarm
 
 CONTAINER = "Spec.TaskTemplate.ContainerSpec"

@@ -5,7 +5,7 @@ import io
 
 import pytest
 
-from swarmd.api.runtime.images import identifier
+from swarmd.api.images import identifier
 from tests.support.faults import disks
 from tests.support.nodes.cluster import RealNode, wait
 from tests.support.nodes.sandbox import SECONDS, ctl

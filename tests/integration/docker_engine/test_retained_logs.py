@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from swarmd import api
-from swarmd.api.runtime import task_logs
 from swarmd.common.clock import SystemClock
+from swarmd.rules.runtime import task_logs
 from tests.support.servers.docker_engine import DockerEngine, container_task, read_output
 from workers.agent.task_logs.archive import LogArchive
 from workers.agent.task_logs.merge import merge

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.api.runtime import secret_env
-from swarmd.api.scheduling import resources
+from swarmd.rules.runtime import secret_env
+from swarmd.rules.scheduling import resources
 from tests.support.objects import builders
 from tests.support.servers.docker_engine import (
     DockerEngine,

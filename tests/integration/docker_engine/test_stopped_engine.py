@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 import pytest
 
 from swarmd import api
-from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
 from tests.support.faults.disks import fill, tmpfs_mounts

@@ -9,8 +9,8 @@ import pytest
 from swarmd import api
 from swarmd.api import conditions
 from swarmd.api.conditions import StopReason
-from swarmd.api.replicas import overlap
 from swarmd.common.concurrency import OwnedTasks
+from swarmd.rules.replicas import overlap
 from tests.support.servers.host_engine import eventually, supervisorctl
 
 pytestmark = pytest.mark.timeout(240)

@@ -12,8 +12,8 @@ from pathlib import Path
 import docker
 import pytest
 
-from swarmd.api.settings import options
 from swarmd.config import ENGINE_API_SOCKET
+from swarmd.rules.settings import options
 from tests.support.nodes.cluster import RealNode, wait
 
 RUNS = 51

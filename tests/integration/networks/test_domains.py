@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from swarmd import api
-from swarmd.api.networking import domains
+from swarmd.rules.networking import domains
 from tests.integration.networks.cluster import Cluster, connects
 from tests.support.network.networks import NetNode, lan
 from tests.support.nodes.cluster import wait

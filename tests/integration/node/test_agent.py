@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.api.settings import kinds
 from swarmd.common.clock import SystemClock
 from swarmd.errors import CannotBootError, CorruptStateError, NotFoundError, UnavailableError
 from swarmd.ipc.messages import Ready, Status
+from swarmd.rules.settings import kinds
 from swarmd.security.identity import WORKER
 from swarmd.security.root_ca import RootCA
 from swarmd.system.etcd_program import find_etcd

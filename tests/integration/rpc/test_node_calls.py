@@ -11,7 +11,6 @@ from grpc import aio
 from swarmd import api
 from swarmd.api.protos.node_calls_pb2 import CallFrame
 from swarmd.api.protos.node_calls_pb2_grpc import NodeCallsStub
-from swarmd.api.settings import kinds
 from swarmd.common import ids
 from swarmd.common.clock import SystemClock
 from swarmd.errors import (
@@ -27,6 +26,7 @@ from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.channel import dial_manager
 from swarmd.rpc.node_calls import MAX_MESSAGE_BYTES, NodeStream, call_node, open_call
 from swarmd.rpc.server import make_server
+from swarmd.rules.settings import kinds
 from swarmd.security.identity import UnixAccount
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock

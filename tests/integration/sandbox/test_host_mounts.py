@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.api.runtime import capabilities
+from swarmd.rules.runtime import capabilities
 from tests.support.nodes.sandbox import ctl, open_directory
 from workers.agent.executors.supervisor import directories
 

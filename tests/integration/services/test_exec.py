@@ -12,7 +12,7 @@ from random import Random
 
 import pytest
 
-from swarmd.api.lifecycle import one_off
+from swarmd.rules.lifecycle import one_off
 from tests.fakes.running_node import is_alive
 from tests.support.nodes.cluster import RealNode, wait
 from tests.support.nodes.exec_client import run_ctl, spawn_ctl

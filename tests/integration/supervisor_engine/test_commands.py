@@ -9,8 +9,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.lifecycle import reloads
-from swarmd.api.replicas import traits
+from swarmd.rules.lifecycle import reloads
+from swarmd.rules.replicas import traits
 from tests.fakes.running_node import is_alive
 from tests.support.servers.host_engine import (
     HostEngine,

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.api.scheduling import node_problems
 from swarmd.ctl.views.rows import node_fields
 from swarmd.errors import CannotBootError
+from swarmd.rules.scheduling import node_problems
 from swarmd.state.state_dir import StateDir
 from swarmd.system.versions import OLDEST_PLUGIN
 from tests.fakes.running_node import is_alive

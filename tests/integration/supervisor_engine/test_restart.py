@@ -11,8 +11,9 @@ from typing import Any
 import pytest
 
 from swarmd import api
-from swarmd.api import labels, tasks, times
+from swarmd.api import tasks, times
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules import labels
 from tests.support.servers.health_checks import next_verdict, wait_unhealthy
 from tests.support.servers.host_engine import (
     HostEngine,

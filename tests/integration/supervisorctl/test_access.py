@@ -12,7 +12,7 @@ from functools import partial
 import psutil
 import pytest
 
-from swarmd.api.labels import STACK
+from swarmd.rules.labels import STACK
 from swarmd.supervisor_endpoint import limits
 from tests.support.apps.supervisor_site import PASSWORD, SLEEP
 from tests.support.host.ports import free_port

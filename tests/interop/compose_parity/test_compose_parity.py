@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from swarmd.api import times
-from swarmd.api.settings import options
-from swarmd.api.templates import expand
 from swarmd.ctl.compose.project import load_documents
 from swarmd.ctl.compose.stack import build_stack
 from swarmd.ctl.stacks.sources import Sources
+from swarmd.rules.settings import options
+from swarmd.rules.templates import expand
 from tests.interop.compose_parity.projects import Generator
 
 SEEDS = range(400)

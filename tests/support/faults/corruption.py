@@ -7,8 +7,8 @@ from typing import Any
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from swarmd.api import labels
-from swarmd.api.settings import options
+from swarmd.rules import labels
+from swarmd.rules.settings import options
 
 _TEXTS = [
     "",

@@ -8,11 +8,11 @@ from google.protobuf.message_factory import GetMessageClass
 from grpc import aio
 
 from swarmd import api
-from swarmd.api.labels import STACK
 from swarmd.api.protos.access_pb2 import CreateGrantsRequest, Grant
-from swarmd.api.settings import options
 from swarmd.rpc import accounts
 from swarmd.rpc.handlers import iter_services, method_path
+from swarmd.rules.labels import STACK
+from swarmd.rules.settings import options
 from swarmd.security.identity import UnixAccount
 
 METHODS = {

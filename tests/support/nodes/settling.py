@@ -5,7 +5,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.lifecycle import moves
+from swarmd.rules.lifecycle import moves
 from workers.manager.common.placement.dirty import is_dirty
 
 _Update: Final = api.UpdateStatus.UpdateState

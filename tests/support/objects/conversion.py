@@ -9,10 +9,10 @@ from textwrap import dedent
 from click.testing import CliRunner, Result
 
 from swarmd import api
-from swarmd.api import templates
-from swarmd.api.runtime import host_tasks
-from swarmd.api.settings import options
 from swarmd.ctl.main import main
+from swarmd.rules import templates
+from swarmd.rules.runtime import host_tasks
+from swarmd.rules.settings import options
 from tests.support.objects import builders
 from tests.support.objects.compose import schema_errors, stack
 

@@ -8,7 +8,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundNode
-from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.state import cache_files
 from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock

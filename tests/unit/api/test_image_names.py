@@ -2,7 +2,7 @@
 
 import pytest
 
-from swarmd.api.runtime.images import is_image_name
+from swarmd.api.images import is_image_name
 
 SHA256 = "sha256:" + "a" * 64
 

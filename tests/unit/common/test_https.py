@@ -15,7 +15,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from swarmd.api.runtime.images import ImageName
+from swarmd.api.images import ImageName
 from swarmd.ctl.client import registry
 from swarmd.features.artifacts import http_requests
 from swarmd.security import external_ca, tls

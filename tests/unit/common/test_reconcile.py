@@ -5,7 +5,7 @@ import contextlib
 
 import pytest
 
-from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from tests.fakes.clock import FakeClock
 from workers.agent.common.problems import Problems
 from workers.common import reconcile

@@ -1,8 +1,8 @@
 """The typed views of the daily commands match the protobuf messages."""
 
-from swarmd.api import json_form
 from swarmd.api.protos import deployments_pb2, programs_pb2
 from swarmd.ctl import json_messages
+from swarmd.rules import json_form
 
 
 def test_nested_and_unknown_fields():

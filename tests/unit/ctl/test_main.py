@@ -40,7 +40,7 @@ def test_offline_commands_avoid_heavy_imports(args: list[str]):
 def test_daily_commands_avoid_heavy_imports(module: str):
     heavy = ["rich", "yaml", "cryptography", "swarmd.api.protos.dispatcher_pb2"]
     if module != "service.restart":
-        heavy.append("swarmd.api.settings.options")
+        heavy.append("swarmd.rules.settings.options")
     code = (
         f"import sys; import swarmd.ctl.main, swarmd.ctl.commands.{module}\n"
         f"heavy = {heavy}\n"

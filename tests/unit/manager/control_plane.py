@@ -5,7 +5,7 @@ from random import Random
 
 from swarmd import api
 from swarmd.api import tasks, times
-from swarmd.api.lifecycle import shutdown
+from swarmd.rules.lifecycle import shutdown
 from swarmd.store import by
 from tests.support.objects import builders
 from tests.unit.manager.dispatcher.agents import Agent, wait_running

@@ -7,13 +7,14 @@ from random import Random
 
 import pytest
 
-from swarmd.api import labels, networks, tasks
-from swarmd.api.jobs import runs
+from swarmd.api import networks, tasks
 from swarmd.api.protos.alerts_pb2 import AlertDelivery
 from swarmd.api.protos.condition_pb2 import GetConditionRequest
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.node_loss_pb2 import Lease
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules import labels
+from swarmd.rules.jobs import runs
 from swarmd.store import by, faults
 from swarmd.store.tables import ALL_KINDS
 from tests.support.faults.corruption import corrupt

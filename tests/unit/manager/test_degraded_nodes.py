@@ -3,8 +3,8 @@
 import pytest
 
 from swarmd import api
-from swarmd.api.scheduling import node_problems
-from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.rules.scheduling import node_problems
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from tests.unit.manager.control_plane import ControlPlane, service
 from workers.manager.features.maintenance.rebalance import plan_moves
 from workers.manager.scheduler.explain_api import Snapshot, explain_task

@@ -4,8 +4,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.lifecycle import task_restarts
-from swarmd.api.scheduling import mobility, node_problems
+from swarmd.rules.lifecycle import task_restarts
+from swarmd.rules.scheduling import mobility, node_problems
 from tests.unit.manager.control_plane import (
     ControlPlane,
     State,

@@ -6,9 +6,9 @@ import pytest
 
 from swarmd import api
 from swarmd.api import nodes, tasks
-from swarmd.api.lifecycle import shutdown
 from swarmd.api.protos.node_loss_pb2 import Lease, RenewLeasesRequest, ResumeReschedulingRequest
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.rules.lifecycle import shutdown
 from swarmd.store import by
 from tests.unit.manager.control_plane import (
     Condition,

@@ -4,9 +4,9 @@ import pytest
 
 from swarmd import api
 from swarmd.api import conditions, nodes, services
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import shutdown, task_restarts
-from swarmd.api.settings import options
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import shutdown, task_restarts
+from swarmd.rules.settings import options
 from tests.unit.manager.control_plane import (
     Condition,
     ControlPlane,

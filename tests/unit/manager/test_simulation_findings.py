@@ -3,7 +3,7 @@
 from functools import partial
 
 from swarmd import api
-from swarmd.api import labels
+from swarmd.rules import labels
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.objects import builders, store_helpers

@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import services
-from swarmd.api.lifecycle import breakers
+from swarmd.rules.lifecycle import breakers
 from tests.unit.manager.control_plane import Condition, ControlPlane, State, next_release, service
 
 

@@ -5,10 +5,10 @@ from collections import Counter
 from random import Random
 
 from swarmd import api
-from swarmd.api import labels
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
-from swarmd.api.releases import deployments
 from swarmd.common import ids
+from swarmd.rules import labels
+from swarmd.rules.releases import deployments
 from tests.unit.pairs.cluster import Cluster
 from workers.manager.deployments.server import DeploymentsApi
 from workers.simulation.engine import Behaviour

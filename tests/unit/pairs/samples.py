@@ -1,9 +1,9 @@
 """A value for each option in the option table, and a service on which it takes effect."""
 
 from swarmd import api
-from swarmd.api.runtime import secret_env
-from swarmd.api.settings import options
-from swarmd.api.settings.options import OPTIONS, Scope
+from swarmd.rules.runtime import secret_env
+from swarmd.rules.settings import options
+from swarmd.rules.settings.options import OPTIONS, Scope
 from workers.simulation.fakes.supervisord import UID
 
 # The table's example is used unless it needs files, other services or more time than a test has.

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from swarmd.api import nodes
-from swarmd.api.lifecycle import stopping
-from swarmd.api.scheduling import placement_keys
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.scheduling import placement_keys
 from tests.unit.pairs.programs import FAILS, MODES, ONCE, REJECTED, SLOW, simulate
 from workers.simulation.engine import Behaviour
 

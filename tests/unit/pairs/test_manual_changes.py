@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from swarmd import api
-from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.rules.lifecycle import stopping
 from tests.unit.pairs.programs import FAILS, MODES, ONCE, SLOW, simulate
 from workers.simulation.engine import GRACE_SECONDS, Behaviour
 

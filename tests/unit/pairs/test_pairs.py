@@ -9,14 +9,15 @@ import asyncio
 import pytest
 
 from swarmd import api
-from swarmd.api import labels, services
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import dependencies
-from swarmd.api.lifecycle.stopping import started, stopped
-from swarmd.api.releases import canaries
-from swarmd.api.settings import options, service_warnings
-from swarmd.api.settings.options import OPTIONS
+from swarmd.api import services
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.rules import labels
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import dependencies
+from swarmd.rules.lifecycle.stopping import started, stopped
+from swarmd.rules.releases import canaries
+from swarmd.rules.settings import options, service_warnings
+from swarmd.rules.settings.options import OPTIONS
 from tests.unit.pairs import samples
 from tests.unit.pairs.cluster import HOST_TASK, Cluster, release_of, to_release
 from tests.unit.pairs.samples import REPLICAS

@@ -5,11 +5,12 @@ from typing import Any
 import pytest
 
 from swarmd import api
-from swarmd.api import labels, supervisor_programs, tasks, times
-from swarmd.api.jobs import runs, schedules
+from swarmd.api import tasks, times
 from swarmd.api.protos.node_loss_pb2 import Lease
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.errors import CorruptStateError
+from swarmd.rules import labels, supervisor_programs
+from swarmd.rules.jobs import runs, schedules
 from swarmd.store import Row, Snapshot
 from swarmd.store.takeover import VERSION_GAP, Host, Takeover, take_over
 from tests.support.objects import builders

@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from swarmd.api.settings import kinds
 from swarmd.errors import FailedPreconditionError, UnavailableError
+from swarmd.rules.settings import kinds
 from swarmd.store import MemoryBackend, Row, Store, WriteTx, backup
 from swarmd.store.backend import Backend, Change, Snapshot
 from swarmd.store.consistency import decode_objects, find_inconsistencies

@@ -23,8 +23,6 @@ from pathlib import Path
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api.releases import artifacts
-from swarmd.api.releases.artifacts import PREFIX_CHARS, Release
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import wait_event
 from swarmd.common.logs import fields, get_logger
@@ -33,6 +31,8 @@ from swarmd.features.artifacts import limits
 from swarmd.features.artifacts.incoming import PARTIAL_SUFFIX
 from swarmd.features.artifacts.limits import ArtifactError, NoSpaceError
 from swarmd.launcher import python_command
+from swarmd.rules.releases import artifacts
+from swarmd.rules.releases.artifacts import PREFIX_CHARS, Release
 from swarmd.state.artifact_dirs import RECORD_SUFFIX, ArtifactDirs
 from swarmd.state.state_dir import replace_file
 from swarmd.system.files.flushing import flush, flush_file_system

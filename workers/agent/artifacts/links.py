@@ -17,13 +17,13 @@ from typing import Final, Protocol
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import health_checks
-from swarmd.api.releases import artifacts
-from swarmd.api.releases.artifacts import Release
-from swarmd.api.settings import options
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import health_checks
+from swarmd.rules.releases import artifacts
+from swarmd.rules.releases.artifacts import Release
+from swarmd.rules.settings import options
 from swarmd.state.artifact_dirs import ArtifactDirs, make_traversable
 from swarmd.state.state_dir import fsync_path, remove_file
 from workers.common.reconcile import Failures

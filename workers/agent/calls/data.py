@@ -11,11 +11,11 @@ from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.data_pb2 import DataCall, DataDirectory, DataStamp
-from swarmd.api.runtime import replica_data
 from swarmd.common.concurrency import wait_any
 from swarmd.errors import FailedPreconditionError, NotFoundError, SwarmError, UnimplementedError
 from swarmd.rpc.node_calls import NodeStream, decode
 from swarmd.rpc.sockets import user_name
+from swarmd.rules.runtime import replica_data
 from swarmd.system.commands import CommandError
 from swarmd.system.files.flushing import flush_file_system
 from workers.agent.data import directories, transfer

@@ -6,7 +6,6 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.protos.exec_pb2 import ExecInput, ExecRequest
-from swarmd.api.runtime import exec_requests
 from swarmd.common.concurrency import OwnedTasks
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import (
@@ -16,6 +15,7 @@ from swarmd.errors import (
     UnimplementedError,
 )
 from swarmd.rpc.node_calls import NodeStream, decode
+from swarmd.rules.runtime import exec_requests
 from workers.agent.executors.exec import ExecProcess, RunsCommands
 from workers.agent.tasks.task_set import TaskSet
 

@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from swarmd.api.scheduling.node_problems import ProblemKind, clean
 from swarmd.common.concurrency import Changes
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.scheduling.node_problems import ProblemKind, clean
 
 log = get_logger(__name__)
 _MAX_LISTED: Final = 10

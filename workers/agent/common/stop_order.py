@@ -7,10 +7,10 @@ from itertools import pairwise
 from typing import TypeVar
 
 from swarmd import api
-from swarmd.api import supervisor_programs
-from swarmd.api.lifecycle import dependencies
-from swarmd.api.settings import options
-from swarmd.api.supervisor_programs import Rank
+from swarmd.rules import supervisor_programs
+from swarmd.rules.lifecycle import dependencies
+from swarmd.rules.settings import options
+from swarmd.rules.supervisor_programs import Rank
 
 T = TypeVar("T")
 

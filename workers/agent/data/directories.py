@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from swarmd.api.protos.data_pb2 import DataCopy, DataStamp
-from swarmd.api.runtime import data_stamps, replica_data
+from swarmd.rules.runtime import data_stamps, replica_data
 from swarmd.state.artifact_dirs import ArtifactDirs, make_traversable
 from swarmd.state.state_dir import (
     PRIVATE_DIR,

@@ -10,12 +10,12 @@ from swarmd import api
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.data_pb2 import ReportDataRequest
 from swarmd.api.protos.data_pb2_grpc import DataStub
-from swarmd.api.runtime import replica_data
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import OwnedTasks, sleep_aligned, wait_any, wait_event
 from swarmd.errors import FailedPreconditionError, SwarmError, UnimplementedError
 from swarmd.rpc.errors import from_rpc_error
+from swarmd.rules.runtime import replica_data
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.state.artifact_dirs import ArtifactDirs
 from workers.agent.data import directories
 from workers.common.reconcile import Failures

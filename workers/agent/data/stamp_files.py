@@ -12,7 +12,7 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from swarmd.api.protos.data_pb2 import DataStamp
-from swarmd.api.runtime import data_stamps
+from swarmd.rules.runtime import data_stamps
 from swarmd.state.state_dir import (
     make_directory,
     remove_file,

@@ -11,12 +11,12 @@ from typing import Final, Protocol, runtime_checkable
 from urllib.parse import urlsplit
 
 from swarmd import api
-from swarmd.api.lifecycle import node_loss
-from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, SwarmError
+from swarmd.rules.lifecycle import node_loss
+from swarmd.rules.scheduling.engines import EngineKind, engine_of
 from swarmd.state.state_dir import StateDir
 from workers.agent.artifacts.managers import Managers
 from workers.agent.common.problems import Problems

@@ -12,8 +12,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks, times
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.clock import Clock
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from workers.agent.executors.errors import TemporaryError
 from workers.common.reconcile import Failures
 

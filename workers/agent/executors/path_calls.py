@@ -22,9 +22,9 @@ from weakref import WeakValueDictionary
 
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import background, time_limit, wait_any
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from workers.agent.executors.errors import ExecutorError, TemporaryError
 from workers.common.reconcile import Failures
 

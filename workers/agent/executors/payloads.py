@@ -8,10 +8,10 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import templates
-from swarmd.api.runtime import secret_env
-from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules import templates
+from swarmd.rules.runtime import secret_env
+from swarmd.rules.settings import options
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import MissingPayloadError, RejectedError
 

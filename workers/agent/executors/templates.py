@@ -1,8 +1,8 @@
 """Expand templates such as {{.Service.Name}} in a task's container spec."""
 
 from swarmd import api
-from swarmd.api.runtime import images
-from swarmd.api.templates import TemplateError, context, expand_container
+from swarmd.api import images
+from swarmd.rules.templates import TemplateError, context, expand_container
 from workers.agent.executors.errors import RejectedError
 
 

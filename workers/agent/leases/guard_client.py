@@ -7,8 +7,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.lifecycle import node_loss
 from swarmd.launcher import python_command
+from swarmd.rules.lifecycle import node_loss
 from swarmd.state.state_dir import PRIVATE_DIR, PRIVATE_FILE, StateDir
 from swarmd.system.files.file_locks import try_lock
 from workers.agent.executors.errors import RejectedError

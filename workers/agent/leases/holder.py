@@ -13,8 +13,7 @@ from typing import Final, Protocol
 from grpc import aio
 
 from swarmd import api
-from swarmd.api import defaults, tasks
-from swarmd.api.lifecycle import node_loss
+from swarmd.api import tasks
 from swarmd.api.protos.node_loss_pb2 import RenewLeasesRequest, RenewLeasesResponse
 from swarmd.api.protos.node_loss_pb2_grpc import NodeLossStub
 from swarmd.common.clock import Clock
@@ -22,6 +21,8 @@ from swarmd.common.concurrency import Changes, wait_event
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError, UnimplementedError
 from swarmd.rpc.errors import from_rpc_error
+from swarmd.rules import defaults
+from swarmd.rules.lifecycle import node_loss
 from workers.agent.executors.errors import (
     ExecutorError,
     NotReadyError,

@@ -9,7 +9,6 @@ from typing import Any, Final, TypeVar
 
 from grpc import aio
 
-from swarmd.api.networking import addresses
 from swarmd.api.protos.discovery_pb2 import (
     FollowRequest,
     FollowResponse,
@@ -26,6 +25,7 @@ from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError, UnimplementedError
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.sockets import join_host_port, source_host, split_host_port
+from swarmd.rules.networking import addresses
 from workers.agent.networks.view import Records
 from workers.common.reconcile import Failures
 

@@ -10,9 +10,9 @@ from collections.abc import Callable
 from typing import Final
 
 from swarmd import api
-from swarmd.api.networking.private_networks import shares_host_network
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import background, wait_event
+from swarmd.rules.networking.private_networks import shares_host_network
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.dns_scope import dns_client_for
 from swarmd.state.state_dir import StateDir

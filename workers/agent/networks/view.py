@@ -12,9 +12,9 @@ from functools import cached_property
 from swarmd import api
 from swarmd.api import conditions, tasks
 from swarmd.api.conditions import StopReason
-from swarmd.api.networking import endpoints
-from swarmd.api.networking.private_networks import is_private, shares_host_network
 from swarmd.api.protos.discovery_pb2 import FoundNetwork, FoundNode, FoundService, FoundTask
+from swarmd.rules.networking import endpoints
+from swarmd.rules.networking.private_networks import is_private, shares_host_network
 
 LocalTask = tuple[api.Task, api.TaskStatus]
 """A task as it was assigned, and its newest status."""

@@ -8,10 +8,11 @@ from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final
 
-from swarmd.api import conditions, json_form, supervisor_programs, tasks
-from swarmd.api.replicas import messages, sources
-from swarmd.api.replicas.state import State
-from swarmd.api.replicas.summary import Summary
+from swarmd.api import conditions, tasks
+from swarmd.rules import json_form, supervisor_programs
+from swarmd.rules.replicas import messages, sources
+from swarmd.rules.replicas.state import State
+from swarmd.rules.replicas.summary import Summary
 from workers.agent.tasks.task_manager import TaskManager
 from workers.agent.tasks.task_set import TaskSet
 

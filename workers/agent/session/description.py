@@ -11,10 +11,10 @@ import psutil
 import swarmd
 from swarmd import api
 from swarmd.api.nodes import QUORUM_PLUGIN
-from swarmd.api.scheduling import resources
-from swarmd.api.settings import kinds
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, InvalidArgumentError, SwarmError
+from swarmd.rules.scheduling import resources
+from swarmd.rules.settings import kinds
 from swarmd.system.etcd_program import require_etcd
 
 _NANO: Final = 1_000_000_000

@@ -6,9 +6,9 @@ from typing import Final
 from grpc import aio
 
 from swarmd import api
-from swarmd.api.scheduling import node_problems
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import wait_event
+from swarmd.rules.scheduling import node_problems
 from workers.agent.common.problems import Problems
 from workers.agent.session.description import DescriptionChangedError
 

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 
 import psutil
 
-from swarmd.api.scheduling import vitals
+from swarmd.rules.scheduling import vitals
 from swarmd.security.certificates import NodeCertificates
 
 

@@ -6,12 +6,12 @@ from typing import Any, Final
 
 from grpc import aio
 
-from swarmd.api.networking import addresses
 from swarmd.api.protos.node_loss_pb2 import FollowProbesRequest, ReportProbesRequest
 from swarmd.api.protos.node_loss_pb2_grpc import NodeLossStub
 from swarmd.common.clock import Clock
 from swarmd.errors import UnimplementedError
 from swarmd.rpc.errors import from_rpc_error
+from swarmd.rules.networking import addresses
 from swarmd.system.network.ping import Pinger
 from workers.common.reconcile import Failures
 

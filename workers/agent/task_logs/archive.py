@@ -15,13 +15,13 @@ from typing import BinaryIO, Final, Self
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.runtime import task_logs
-from swarmd.api.scheduling.engines import EngineKind, engine_of
 from swarmd.common import ids
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import time_limit
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
+from swarmd.rules.runtime import task_logs
+from swarmd.rules.scheduling.engines import EngineKind, engine_of
 from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.state.task_dirs import on_disk
 from swarmd.system.trees import remove_tree

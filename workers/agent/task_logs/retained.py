@@ -8,8 +8,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.runtime import task_logs
 from swarmd.common.clock import Clock
+from swarmd.rules.runtime import task_logs
 from workers.agent.executors.supervisor import output
 from workers.agent.task_logs.archive import LogArchive
 from workers.agent.task_logs.merge import Messages, Source

@@ -8,7 +8,7 @@ from typing import Final, Self
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.settings import options
+from swarmd.rules.settings import options
 
 MAX_ENTRIES: Final = 20_000
 """The number of removed tasks per node, which bounds memory use and the scan at startup."""

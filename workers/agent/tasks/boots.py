@@ -11,8 +11,8 @@ from typing import Final, Self
 from swarmd import api
 from swarmd.api import tasks, times
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.settings import options
 from swarmd.system.processes.boot_ids import boot_time, kernel_boot_id, process_identity
 
 _PREFIX: Final = "boot "

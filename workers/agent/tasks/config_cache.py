@@ -10,9 +10,9 @@ from pathlib import Path
 from google.protobuf.message import DecodeError
 
 from swarmd import api
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.state.state_dir import make_directory, remove_file, replace_file
 from workers.common.reconcile import ReconcileLoop
 

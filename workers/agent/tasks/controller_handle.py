@@ -5,10 +5,11 @@ from collections.abc import AsyncIterator, Callable
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, times
+from swarmd.api import times
 from swarmd.api.conditions import TaskCondition
 from swarmd.common.concurrency import time_limit
 from swarmd.common.logs import get_logger
+from swarmd.rules import defaults
 from workers.agent.executors import Controller, PublishesPorts, RecordsExit, RunsCommands
 from workers.agent.executors.errors import ExecutorError, TemporaryError, killed_message
 from workers.agent.tasks.task_record import TaskRecord

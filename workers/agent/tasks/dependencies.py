@@ -9,9 +9,9 @@ from typing import TypeVar
 
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.runtime import secret_env
-from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.runtime import secret_env
+from swarmd.rules.settings import options
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import RejectedError, TemporaryError
 from workers.agent.session.assignments import Changes, Difference

@@ -11,16 +11,16 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import supervisor_programs
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.api.supervisor_programs import Rank
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import wait_event
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import ExitStatus, FailedPreconditionError, UnavailableError
 from swarmd.rpc.node_calls import NodeStream
+from swarmd.rules import supervisor_programs
+from swarmd.rules.scheduling.node_problems import ProblemKind
+from swarmd.rules.supervisor_programs import Rank
 from swarmd.state.stack_gates import Gate, Phase
 from swarmd.state.stack_units import StackUnit, is_blocked
 from swarmd.state.state_dir import StateDir

@@ -13,10 +13,10 @@ from typing import Final, NamedTuple, Protocol
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.networking.sockets import Address
-from swarmd.api.settings import options
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import time_limit
+from swarmd.rules.networking.sockets import Address
+from swarmd.rules.settings import options
 from workers.agent.executors import health
 from workers.agent.executors.errors import GoneError, RejectedError, TemporaryError
 from workers.agent.executors.health import HealthCheck, Processes, Result

@@ -22,15 +22,16 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import conditions, defaults, tasks, times
-from swarmd.api.lifecycle import node_loss, task_restarts
-from swarmd.api.lifecycle.dependencies import Condition, describe_unmet
-from swarmd.api.replicas import failures as task_failures
-from swarmd.api.scheduling import mobility
-from swarmd.api.settings import options
+from swarmd.api import conditions, tasks, times
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules import defaults
+from swarmd.rules.lifecycle import node_loss, task_restarts
+from swarmd.rules.lifecycle.dependencies import Condition, describe_unmet
+from swarmd.rules.replicas import failures as task_failures
+from swarmd.rules.scheduling import mobility
+from swarmd.rules.settings import options
 from workers.agent.session.manager_contact import ManagerContact
 from workers.agent.session.reporter import Reporter
 from workers.agent.tasks import boots

@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from swarmd import api
-from swarmd.api.lifecycle import memory_restarts
 from swarmd.common.clock import Clock
+from swarmd.rules.lifecycle import memory_restarts
 from workers.agent.common import usage
 
 SAMPLE_SECONDS: Final = 5.0

@@ -6,10 +6,10 @@ from typing import Final
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.lifecycle import reloads
-from swarmd.api.settings import options
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.lifecycle import reloads
+from swarmd.rules.settings import options
 from workers.agent.executors import Controller, Reloadable, RunsCommands
 from workers.agent.executors.errors import ExecutorError, RejectedError, TemporaryError
 

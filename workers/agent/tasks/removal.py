@@ -9,9 +9,9 @@ import os
 from pathlib import Path
 
 from swarmd.api import conditions
-from swarmd.api.replicas import traits
-from swarmd.api.settings import options
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.replicas import traits
+from swarmd.rules.settings import options
 from swarmd.state.state_dir import remove_file, replace_file
 from workers.agent.tasks.task_manager import TaskManager
 from workers.agent.tasks.task_set import TaskSet

@@ -9,8 +9,8 @@ from collections.abc import Collection
 from typing import Final
 
 from swarmd import api
-from swarmd.api.networking.sockets import Address, TcpAddress, UnixAddress
-from swarmd.api.settings import options
+from swarmd.rules.networking.sockets import Address, TcpAddress, UnixAddress
+from swarmd.rules.settings import options
 from workers.agent.tasks.probes.ownership import Listeners
 
 _FIX: Final = "use --socket, or --update-order stop-first"

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from swarmd import api
-from swarmd.api.settings import options
+from swarmd.rules.settings import options
 from workers.agent.executors.supervisor import program
 from workers.agent.executors.supervisor.messages import HeldSocket
 

@@ -6,12 +6,12 @@ from typing import Final
 from swarmd import api
 from swarmd.api import conditions, tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.lifecycle.dependencies import Condition
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import Changes, wait_event
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.lifecycle.dependencies import Condition
+from swarmd.rules.settings import options
 from workers.agent.leases.holder import LeaseHolder
 from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.session.manager_contact import ManagerContact

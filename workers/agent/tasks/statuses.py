@@ -8,8 +8,8 @@ import asyncio
 
 from swarmd import api
 from swarmd.api import conditions, tasks
-from swarmd.api.lifecycle import health_checks
-from swarmd.api.settings import options
+from swarmd.rules.lifecycle import health_checks
+from swarmd.rules.settings import options
 from workers.agent.session.reporter import Reporter
 from workers.agent.tasks.boots import Boot
 from workers.agent.tasks.task_db import TaskDb

@@ -17,8 +17,8 @@ from functools import partial
 from typing import Final, Self, TypeVar
 
 from swarmd import api
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.clock import Clock
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.state import task_file
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_file import Changes, Record, Row, TaskFile

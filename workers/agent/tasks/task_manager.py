@@ -11,17 +11,18 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import conditions, equality, tasks
+from swarmd.api import conditions, tasks
 from swarmd.api.conditions import StopReason, TaskCondition
-from swarmd.api.lifecycle import reloads
-from swarmd.api.replicas import overlap
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common import masking
 from swarmd.common.backoff import Backoff
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import Changes, background, first_of, wait_event
 from swarmd.common.logs import get_logger
+from swarmd.rules import equality
+from swarmd.rules.lifecycle import reloads
+from swarmd.rules.replicas import overlap
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.system.processes.shortages import is_shortage
 from workers.agent.executors import Controller, Monitored, Reloadable, errors
 from workers.agent.executors.health import Processes

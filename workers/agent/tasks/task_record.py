@@ -6,14 +6,14 @@ from typing import Final, NamedTuple
 from swarmd import api
 from swarmd.api import conditions, tasks, times
 from swarmd.api.conditions import StopReason, TaskCondition
-from swarmd.api.lifecycle import reloads
-from swarmd.api.replicas import _observations
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common import masking
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import Changes
 from swarmd.common.logs import fields, get_logger
 from swarmd.common.text import strip_colors
+from swarmd.rules.lifecycle import reloads
+from swarmd.rules.replicas import _observations
 from workers.agent.tasks import task_steps
 from workers.agent.tasks.task_steps import Lifecycle
 

@@ -13,14 +13,14 @@ from typing import Final
 from swarmd import api
 from swarmd.api import conditions, tasks
 from swarmd.api.conditions import StopReason, TaskCondition
-from swarmd.api.lifecycle import health_checks, reloads
-from swarmd.api.lifecycle.health_checks import Request
-from swarmd.api.networking.private_networks import shares_host_network
-from swarmd.api.settings import options
-from swarmd.api.settings.option_types import HealthAction
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import background, first_of
 from swarmd.common.logs import get_logger
+from swarmd.rules.lifecycle import health_checks, reloads
+from swarmd.rules.lifecycle.health_checks import Request
+from swarmd.rules.networking.private_networks import shares_host_network
+from swarmd.rules.settings import options
+from swarmd.rules.settings.option_types import HealthAction
 from workers.agent.executors import Controller, Monitored, RunsBuild, RunsChecks, health
 from workers.agent.executors.errors import AlreadyStartedError, ExitError
 from workers.agent.executors.health import Health, HealthState, Updates

@@ -8,10 +8,10 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.settings import options
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import sleep_aligned
 from swarmd.features.task_usage import UsageReader
+from swarmd.rules.settings import options
 from swarmd.system.sandbox.private_tmpfs import Finder, Space, Tmpfs
 
 SAMPLE_SECONDS: Final = 10.0

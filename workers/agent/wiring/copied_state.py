@@ -5,8 +5,8 @@ ID, which is the same in the copy.
 """
 
 from swarmd.api import tasks
-from swarmd.api.lifecycle import node_loss
 from swarmd.errors import CannotBootError
+from swarmd.rules.lifecycle import node_loss
 from swarmd.state import origin
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_file import TaskFile

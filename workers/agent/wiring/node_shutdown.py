@@ -8,11 +8,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.lifecycle.shutdown import Phase
-from swarmd.api.networking import domains
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import time_limit
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.lifecycle.shutdown import Phase
+from swarmd.rules.networking import domains
 from workers.agent.agent import Agent
 from workers.agent.common.stop_order import stop_dependents_first
 from workers.agent.tasks.task_manager import TaskManager

@@ -12,8 +12,6 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api.protos.artifacts_pb2 import SpaceRequest
-from swarmd.api.scheduling import pairs
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.clock import Clock
 from swarmd.features.csi.driver import Drivers
 from swarmd.ipc.messages import (
@@ -28,6 +26,8 @@ from swarmd.ipc.messages import (
 )
 from swarmd.ipc.parent_link import ParentLink
 from swarmd.rpc.node_calls import NodeStream, decode
+from swarmd.rules.scheduling import pairs
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs

@@ -13,8 +13,8 @@ from pathlib import Path
 
 from swarmd import api
 from swarmd.api import conditions, times
-from swarmd.api.settings import options
 from swarmd.common.clock import SystemClock
+from swarmd.rules.settings import options
 from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_file import read_tasks

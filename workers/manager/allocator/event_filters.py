@@ -6,8 +6,8 @@ from typing import Any
 
 from swarmd import api
 from swarmd.api import networks, tasks
-from swarmd.api.lifecycle import stopping
-from swarmd.api.networking import network_addresses
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.networking import network_addresses
 from swarmd.store import Created, Deleted, Updated
 from swarmd.store.events import AnyChange
 from workers.manager.common.ipam import host_ranges

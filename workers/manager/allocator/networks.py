@@ -17,8 +17,8 @@ from typing import Final
 from swarmd import api
 from swarmd.api import networks, tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.networking import private_networks
 from swarmd.errors import SwarmError
+from swarmd.rules.networking import private_networks
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.ipam import drivers, subnets
 from workers.manager.common.ipam.address_pool import AddressPool

@@ -11,8 +11,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from swarmd import api
-from swarmd.api.networking import listening
 from swarmd.errors import SwarmError
+from swarmd.rules.networking import listening
 
 DYNAMIC_PORTS: Final = range(30000, 32768)
 ALL_PORTS: Final = range(1, 65536)

@@ -2,7 +2,7 @@
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.networking import network_addresses
+from swarmd.rules.networking import network_addresses
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.ipam import address_pool
 from workers.manager.common.ipam.address_pool import AddressPool

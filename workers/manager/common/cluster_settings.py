@@ -11,9 +11,9 @@ from swarmd.api.protos.settings_pb2 import (
     UpdateSettingsRequest,
 )
 from swarmd.api.protos.settings_pb2_grpc import SettingsServicer
-from swarmd.api.settings import cluster_settings
-from swarmd.api.settings.cluster_settings import DEFINITIONS, ClusterSettings
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.settings import cluster_settings
+from swarmd.rules.settings.cluster_settings import DEFINITIONS, ClusterSettings
 from swarmd.store import ReadTx, Store, WriteTx
 
 log = get_logger(__name__)

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from swarmd import api
-from swarmd.api.replicas.slots import Facts
+from swarmd.rules.replicas.slots import Facts
 from swarmd.store import ReadTx, by
 
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import services, task_labels, tasks, times
-from swarmd.api.scheduling import pairs
+from swarmd.rules.scheduling import pairs
 from swarmd.store import ReadTx, WriteTx, by
 
 Slot = list[api.Task]

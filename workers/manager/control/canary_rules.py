@@ -2,10 +2,10 @@
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.display.words import counted
-from swarmd.api.lifecycle.moves import slot_of, source_id
-from swarmd.api.releases import canaries, canary_health, revisions
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.rules.display.words import counted
+from swarmd.rules.lifecycle.moves import slot_of, source_id
+from swarmd.rules.releases import canaries, canary_health, revisions
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.facts import facts_of
 from workers.manager.common.placement.dirty import is_dirty

@@ -3,9 +3,10 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, times
+from swarmd.api import times
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.errors import InvalidArgumentError, NotFoundError, OutOfSequenceError
+from swarmd.rules import defaults
 from swarmd.security import join_tokens, root_ca, unlock_key
 from swarmd.security.identity import MANAGER
 from swarmd.store import WriteTx, by

@@ -10,9 +10,9 @@ from typing import Final
 from google.protobuf.duration_pb2 import Duration
 
 from swarmd import api
-from swarmd.api.runtime.images import is_host, is_image_name
-from swarmd.api.templates import TemplateError, context, expand_container
+from swarmd.api.images import is_host, is_image_name
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.templates import TemplateError, context, expand_container
 from workers.manager.control.durations import nanos
 
 _MIN_PERIOD_NANOS: Final = 1_000_000  # a shorter health check period is assumed to be a mistake

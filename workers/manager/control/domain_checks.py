@@ -3,12 +3,12 @@
 from collections.abc import Iterable
 
 from swarmd import api
-from swarmd.api import labels, networks
-from swarmd.api.networking import domain_names
-from swarmd.api.releases import canaries, payload_versions
-from swarmd.api.runtime import images
-from swarmd.api.settings import options
+from swarmd.api import images, networks
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.rules import labels
+from swarmd.rules.networking import domain_names
+from swarmd.rules.releases import canaries, payload_versions
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, by
 from workers.manager.common.ipam import drivers
 

@@ -8,8 +8,8 @@ here: they keep the format in their spec.
 from functools import partial
 
 from swarmd import api
-from swarmd.api.runtime import env_files, secret_env
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.runtime import env_files, secret_env
 from swarmd.store import ReadTx
 
 

@@ -12,7 +12,6 @@ from collections.abc import Collection, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api.networking import addresses
 from swarmd.api.networks import (
     NODES,
     OVERLAY,
@@ -35,6 +34,7 @@ from swarmd.errors import (
     SwarmError,
     UnimplementedError,
 )
+from swarmd.rules.networking import addresses
 from swarmd.store import WriteTx, by
 from workers.manager.common.ipam import drivers as overlay_drivers
 from workers.manager.common.ipam import subnets

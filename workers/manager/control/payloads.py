@@ -1,8 +1,8 @@
 """Validation and update rules shared by secrets and configs."""
 
 from swarmd import api
-from swarmd.api.releases import payloads
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.releases import payloads
 
 Spec = api.SecretSpec | api.ConfigSpec
 

@@ -3,8 +3,8 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api.networking import private_networks, proxy_settings
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.networking import private_networks, proxy_settings
 from swarmd.store import ReadTx
 
 _INGRESS: Final = api.PortConfig.PublishMode.INGRESS

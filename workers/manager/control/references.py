@@ -4,9 +4,9 @@ from collections.abc import Iterable, Sized
 
 from swarmd import api
 from swarmd.api.networks import is_ingress
-from swarmd.api.releases import canaries
-from swarmd.api.runtime import secret_env
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.releases import canaries
+from swarmd.rules.runtime import secret_env
 from swarmd.store import ReadTable, ReadTx, by
 
 

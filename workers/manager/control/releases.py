@@ -8,10 +8,10 @@ from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.api.protos.revisions_pb2_grpc import ReleasesServicer
-from swarmd.api.releases import deployments, rollbacks
 from swarmd.common import ids
 from swarmd.common.clock import Clock
 from swarmd.errors import FailedPreconditionError, NotFoundError
+from swarmd.rules.releases import deployments, rollbacks
 from swarmd.store import Store, WriteTx
 from workers.manager.common.history import (
     retention,

@@ -5,7 +5,6 @@ from random import Random
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.lifecycle import dependencies, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import (
     RestoreStackResponse,
@@ -14,9 +13,10 @@ from swarmd.api.protos.revisions_pb2 import (
     StackHistory,
     StackRevision,
 )
-from swarmd.api.releases import revisions
-from swarmd.api.replicas.releases import has_release
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmError
+from swarmd.rules.lifecycle import dependencies, stopping
+from swarmd.rules.releases import revisions
+from swarmd.rules.replicas.releases import has_release
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.history import (
     deleted_uploads,

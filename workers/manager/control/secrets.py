@@ -1,8 +1,6 @@
 """Secret handlers. Secret data is redacted from every response."""
 
 from swarmd import api
-from swarmd.api.releases import payload_versions
-from swarmd.api.releases.payloads import DRIVER_ERROR
 from swarmd.common import ids
 from swarmd.errors import (
     AlreadyExistsError,
@@ -11,6 +9,8 @@ from swarmd.errors import (
     NotFoundError,
     SwarmError,
 )
+from swarmd.rules.releases import payload_versions
+from swarmd.rules.releases.payloads import DRIVER_ERROR
 from swarmd.store import WriteTx, by
 from workers.manager.common.history import secret_rotation
 from workers.manager.control import filters, names, payloads

@@ -8,15 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, nodes, services, tasks
-from swarmd.api.jobs import schedules
-from swarmd.api.labels import CRON
-from swarmd.api.lifecycle import dependencies, node_loss
-from swarmd.api.networking import domains
-from swarmd.api.releases import artifacts
-from swarmd.api.runtime import host_tasks
-from swarmd.api.settings import options
-from swarmd.api.settings.option_types import NodeLoss
+from swarmd.api import nodes, services, tasks
 from swarmd.errors import (
     FailedPreconditionError,
     InvalidArgumentError,
@@ -24,6 +16,15 @@ from swarmd.errors import (
     Status,
     SwarmError,
 )
+from swarmd.rules import labels
+from swarmd.rules.jobs import schedules
+from swarmd.rules.labels import CRON
+from swarmd.rules.lifecycle import dependencies, node_loss
+from swarmd.rules.networking import domains
+from swarmd.rules.releases import artifacts
+from swarmd.rules.runtime import host_tasks
+from swarmd.rules.settings import options
+from swarmd.rules.settings.option_types import NodeLoss
 from swarmd.store import ReadTx, by
 from swarmd.store.transaction import MAX_BYTES
 from workers.manager.control import names, port_checks, task_checks

@@ -8,14 +8,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, times
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import moves, stopping, switching
-from swarmd.api.networking import domains
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StartCanaryRequest
-from swarmd.api.releases import _builds, canaries, revisions, rollbacks
-from swarmd.api.replicas import failures
-from swarmd.api.runtime import confinement, replica_data
-from swarmd.api.settings import options, spec_defaults
 from swarmd.common import ids
 from swarmd.errors import (
     AlreadyExistsError,
@@ -27,6 +20,13 @@ from swarmd.errors import (
 )
 from swarmd.rpc import origin
 from swarmd.rpc.sockets import user_name
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import moves, stopping, switching
+from swarmd.rules.networking import domains
+from swarmd.rules.releases import _builds, canaries, revisions, rollbacks
+from swarmd.rules.replicas import failures
+from swarmd.rules.runtime import confinement, replica_data
+from swarmd.rules.settings import options, spec_defaults
 from swarmd.store import ReadTx, WriteTx, by
 from swarmd.store.transaction import MAX_BYTES
 from workers.manager.common.history import (

@@ -4,10 +4,11 @@ from collections import Counter
 from functools import partial
 
 from swarmd import api
-from swarmd.api import defaults, nodes, services, tasks
-from swarmd.api.jobs import runs
+from swarmd.api import nodes, services, tasks
 from swarmd.api.protos.revisions_pb2 import RevisionNote
-from swarmd.api.releases import canaries, canary_health
+from swarmd.rules import defaults
+from swarmd.rules.jobs import runs
+from swarmd.rules.releases import canaries, canary_health
 from swarmd.store import ReadTx, by
 from workers.manager.common.facts import facts_of
 from workers.manager.common.history import record_removal

@@ -1,10 +1,10 @@
 """Validation of the sockets that nodes hold for a service."""
 
 from swarmd import api
-from swarmd.api.networking.sockets import TcpAddress
-from swarmd.api.runtime import images
-from swarmd.api.settings import options
+from swarmd.api import images
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.networking.sockets import TcpAddress
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx
 
 

@@ -5,12 +5,12 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import networks
-from swarmd.api.lifecycle import dependencies, health_checks
-from swarmd.api.networking import listening
-from swarmd.api.runtime import images, replica_data
-from swarmd.api.settings import options
+from swarmd.api import images, networks
 from swarmd.errors import FailedPreconditionError, UnimplementedError
+from swarmd.rules.lifecycle import dependencies, health_checks
+from swarmd.rules.networking import listening
+from swarmd.rules.runtime import replica_data
+from swarmd.rules.settings import options
 from swarmd.store import WriteTx
 from workers.manager.common.ipam import drivers
 from workers.manager.common.placement import hosts

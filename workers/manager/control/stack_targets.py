@@ -3,11 +3,11 @@
 from collections.abc import Iterable
 
 from swarmd import api
-from swarmd.api.lifecycle import manual_changes
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
-from swarmd.api.releases import revisions
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules.lifecycle import manual_changes
+from swarmd.rules.releases import revisions
 from swarmd.store import ReadTx
 from workers.manager.common.history import secret_rotation, stack_history
 from workers.manager.control import restore

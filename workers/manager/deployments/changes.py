@@ -7,17 +7,17 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.jobs import runs
-from swarmd.api.jobs.schedules import Overlap
-from swarmd.api.lifecycle import dependencies, manual_changes, stopping, switching, task_restarts
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory
-from swarmd.api.releases import canaries, revisions
-from swarmd.api.replicas.state import WORKING
-from swarmd.api.replicas.summary import Summary
-from swarmd.api.settings import options
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc.errors import from_status
+from swarmd.rules.jobs import runs
+from swarmd.rules.jobs.schedules import Overlap
+from swarmd.rules.lifecycle import dependencies, manual_changes, stopping, switching, task_restarts
+from swarmd.rules.releases import canaries, revisions
+from swarmd.rules.replicas.state import WORKING
+from swarmd.rules.replicas.summary import Summary
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.facts import facts_of
 from workers.manager.common.history import (

@@ -6,15 +6,15 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.lifecycle import dependencies, moves
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import StackRevision
-from swarmd.api.releases import canaries
-from swarmd.api.releases.verdicts import Progress, Verdict
-from swarmd.api.replicas import failures
-from swarmd.api.replicas.slots import Slot
-from swarmd.api.replicas.state import PROBLEMS, WORKING, Replica
-from swarmd.api.replicas.summary import Summary
+from swarmd.rules.lifecycle import dependencies, moves
+from swarmd.rules.releases import canaries
+from swarmd.rules.releases.verdicts import Progress, Verdict
+from swarmd.rules.replicas import failures
+from swarmd.rules.replicas.slots import Slot
+from swarmd.rules.replicas.state import PROBLEMS, WORKING, Replica
+from swarmd.rules.replicas.summary import Summary
 from swarmd.store import ReadTx, by
 from workers.manager.common.facts import facts_of
 from workers.manager.common.placement import dirty, unfinished_updates

@@ -12,13 +12,13 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote
-from swarmd.api.releases import canaries, deployments
 from swarmd.common import ids
 from swarmd.errors import SwarmError
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.releases import canaries, deployments
 from swarmd.store import WriteTx, by, get_cluster
 from workers.manager.common import slots
 from workers.manager.common.history import migrations, service_history

@@ -5,8 +5,6 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services
-from swarmd.api.lifecycle import dependencies, held_releases, manual_changes, stopping
-from swarmd.api.program_names import name_of
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.errors import (
     AlreadyExistsError,
@@ -14,6 +12,8 @@ from swarmd.errors import (
     InvalidArgumentError,
     NotFoundError,
 )
+from swarmd.rules.lifecycle import dependencies, held_releases, manual_changes, stopping
+from swarmd.rules.program_names import name_of
 from swarmd.store import ReadTx, by
 from workers.manager.common.history import stack_history
 from workers.manager.control import service_writes

@@ -7,9 +7,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, services, supervisor_programs, times
-from swarmd.api.lifecycle import dependencies, manual_changes, stopping, switching
-from swarmd.api.networking import domains
+from swarmd.api import services, times
 from swarmd.api.protos.deployments_pb2 import (
     AwaitChangesRequest,
     Deployment,
@@ -19,10 +17,13 @@ from swarmd.api.protos.deployments_pb2 import (
     StartRemovalRequest,
 )
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
-from swarmd.api.releases import canaries, deployments, payload_versions
-from swarmd.api.runtime import replica_data
 from swarmd.common import ids
 from swarmd.errors import InvalidArgumentError, NotFoundError
+from swarmd.rules import labels, supervisor_programs
+from swarmd.rules.lifecycle import dependencies, manual_changes, stopping, switching
+from swarmd.rules.networking import domains
+from swarmd.rules.releases import canaries, deployments, payload_versions
+from swarmd.rules.runtime import replica_data
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.history import (
     builds,

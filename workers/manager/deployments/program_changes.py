@@ -1,12 +1,13 @@
 """Plan the change that a repeated `start NAME -- COMMAND` makes to a service, and its rollback."""
 
 from swarmd import api
-from swarmd.api import labels, services
-from swarmd.api.lifecycle import stopping
+from swarmd.api import services
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.api.protos.revisions_pb2 import RevisionNote
-from swarmd.api.releases import spec_diff
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.releases import spec_diff
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.common.history import recording, service_history, verdict
 from workers.manager.control import env_formats, restore, service_writes

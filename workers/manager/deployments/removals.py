@@ -4,13 +4,13 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels
-from swarmd.api.lifecycle import dependencies
-from swarmd.api.program_names import name_of
 from swarmd.api.protos.deployments_pb2 import Deployment, StartRemovalRequest
 from swarmd.api.protos.revisions_pb2 import RevisionNote
-from swarmd.api.releases import deployments
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import dependencies
+from swarmd.rules.program_names import name_of
+from swarmd.rules.releases import deployments
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.common.history import service_history, stack_history
 from workers.manager.deployments import changes, operations

@@ -4,10 +4,10 @@ from random import Random
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.lifecycle import moves, stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.api.releases.verdicts import Progress, Verdict
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules.lifecycle import moves, stopping
+from swarmd.rules.releases.verdicts import Progress, Verdict
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common import slots
 from workers.manager.orchestrators import exited_slots, manual_starts

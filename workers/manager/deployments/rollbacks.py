@@ -6,12 +6,12 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api.lifecycle import switching
 from swarmd.api.protos.deployments_pb2 import (
     Deployment,
 )
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
-from swarmd.api.releases import canaries, deployments, revisions
+from swarmd.rules.lifecycle import switching
+from swarmd.rules.releases import canaries, deployments, revisions
 from swarmd.store import WriteTx
 from workers.manager.common.history import stack_history
 from workers.manager.common.placement.data_changes import DataChanges

@@ -5,12 +5,12 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.lifecycle import dependencies
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import StackHistory, StackRevision
-from swarmd.api.releases import payload_versions, revisions
-from swarmd.api.runtime import secret_env
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules.lifecycle import dependencies
+from swarmd.rules.releases import payload_versions, revisions
+from swarmd.rules.runtime import secret_env
 from swarmd.store import ReadTx, by
 from workers.manager.common.history import migrations, service_history, stack_history, verdict
 

@@ -8,12 +8,12 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.display import unclean_stops
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.api.releases import deployments
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import Status, SwarmError
+from swarmd.rules.display import unclean_stops
+from swarmd.rules.releases import deployments
 from swarmd.store import AnyChange, Select, Store, Updated, WriteTx
 from workers.manager.common.loop import MonotonicLoop
 from workers.manager.common.write_retry import is_store_failure

@@ -14,8 +14,6 @@ from swarmd import api
 from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.deployments_pb2_grpc import DeploymentsServicer
-from swarmd.api.releases import deployments
-from swarmd.api.releases.verdicts import Verdict
 from swarmd.common.clock import Clock
 from swarmd.errors import (
     FailedPreconditionError,
@@ -23,6 +21,8 @@ from swarmd.errors import (
     NotFoundError,
     SwarmError,
 )
+from swarmd.rules.releases import deployments
+from swarmd.rules.releases.verdicts import Verdict
 from swarmd.store import ReadTx, Select, Store, WatchOverflowError, WriteTx
 from workers.manager.common.write_retry import is_store_failure
 from workers.manager.control import domain_checks, service_writes

@@ -8,10 +8,10 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.lifecycle import moves, stopping
 from swarmd.api.protos.deployments_pb2 import AwaitChangesRequest, Deployment
-from swarmd.api.releases import canaries
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.lifecycle import moves, stopping
+from swarmd.rules.releases import canaries
 from swarmd.store import ReadTx, by
 from workers.manager.common.history import service_history, stack_history
 from workers.manager.control import service_writes

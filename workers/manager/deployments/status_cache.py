@@ -4,8 +4,8 @@ import math
 from typing import Final, NamedTuple
 
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.api.releases import deployments
-from swarmd.api.releases.verdicts import Verdict
+from swarmd.rules.releases import deployments
+from swarmd.rules.releases.verdicts import Verdict
 from swarmd.store import ReadTx, by
 from workers.manager.deployments.statuses import (
     Status,

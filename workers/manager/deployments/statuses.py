@@ -7,20 +7,21 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, nodes, services, tasks, times
+from swarmd.api import nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import breakers, dependencies, moves, stopping, task_restarts
-from swarmd.api.program_names import name_of
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.api.releases import canaries, reports, verdicts
-from swarmd.api.releases.payload_versions import superseded_warnings
-from swarmd.api.releases.verdicts import Progress, Verdict
-from swarmd.api.replicas import failures
-from swarmd.api.replicas._proof import has_worked
-from swarmd.api.replicas.slots import Facts
-from swarmd.api.replicas.state import WORKING, State
-from swarmd.api.replicas.summary import Summary
+from swarmd.rules import defaults
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import breakers, dependencies, moves, stopping, task_restarts
+from swarmd.rules.program_names import name_of
+from swarmd.rules.releases import canaries, reports, verdicts
+from swarmd.rules.releases.payload_versions import superseded_warnings
+from swarmd.rules.releases.verdicts import Progress, Verdict
+from swarmd.rules.replicas import failures
+from swarmd.rules.replicas._proof import has_worked
+from swarmd.rules.replicas.slots import Facts
+from swarmd.rules.replicas.state import WORKING, State
+from swarmd.rules.replicas.summary import Summary
 from swarmd.store import ReadTx, by
 from workers.manager.common import slots
 from workers.manager.common.facts import facts_of

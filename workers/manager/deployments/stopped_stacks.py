@@ -7,12 +7,13 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from swarmd import api
-from swarmd.api import supervisor_programs, tasks, times
+from swarmd.api import tasks, times
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
-from swarmd.api.settings import options
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules import supervisor_programs
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, by
 from workers.manager.common.history import stack_history
 from workers.manager.relays.node_calls.server import NodeCallRelay

@@ -10,14 +10,15 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, labels, services, tasks, times
-from swarmd.api.lifecycle import dependencies, stopping
+from swarmd.api import services, tasks, times
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote
-from swarmd.api.releases import artifacts, deployments, reports
-from swarmd.api.releases.verdicts import Verdict
-from swarmd.api.replicas import failures as task_failures
-from swarmd.api.settings import options
+from swarmd.rules import defaults, labels
+from swarmd.rules.lifecycle import dependencies, stopping
+from swarmd.rules.releases import artifacts, deployments, reports
+from swarmd.rules.releases.verdicts import Verdict
+from swarmd.rules.replicas import failures as task_failures
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx
 from workers.manager.common.history import early_crashes, service_history
 from workers.manager.deployments import changes, excuses, removals, stopped_stacks

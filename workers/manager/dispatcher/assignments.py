@@ -11,11 +11,11 @@ from contextlib import nullcontext
 from typing import Final
 
 from swarmd import api
-from swarmd.api import equality
 from swarmd.api.nodes import is_foreign
-from swarmd.api.scheduling import pairs
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules import equality
+from swarmd.rules.scheduling import pairs
 from swarmd.store import ReadTx, by
 from workers.manager.common.guard import Guard
 from workers.manager.dispatcher.messages import prepare_task, with_cluster_socket

@@ -9,8 +9,9 @@ from contextlib import contextmanager
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, nodes, services, tasks
+from swarmd.api import nodes, services, tasks
 from swarmd.common.clock import Clock
+from swarmd.rules import defaults
 from swarmd.store import ReadTx, Store, by
 from workers.manager.dispatcher.heartbeats import Deadlines
 from workers.manager.dispatcher.sessions import Feed, Feeds, Sessions

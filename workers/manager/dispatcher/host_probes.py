@@ -23,10 +23,10 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes
-from swarmd.api.networking import addresses
 from swarmd.api.protos.node_loss_pb2 import FollowProbesResponse, ReportProbesRequest
 from swarmd.common.clock import Clock
 from swarmd.rpc.sockets import split_host_port
+from swarmd.rules.networking import addresses
 from swarmd.store import Committed, Select, Store, Watcher, get_cluster
 from swarmd.system.network.ping import Pinger
 from workers.manager.dispatcher import heartbeats

@@ -16,12 +16,12 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks, times
-from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.node_loss_pb2 import Lease, RenewLeasesRequest, RenewLeasesResponse
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import FailedPreconditionError, NotLeaderError, SwarmError
+from swarmd.rules.lifecycle import node_loss
 from swarmd.store import Created, Deleted, ReadTx, Select, Store, Watcher, WriteTx
 from workers.manager.common import slots
 from workers.manager.dispatcher.heartbeats import Deadlines

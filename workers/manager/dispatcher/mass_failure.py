@@ -13,11 +13,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
+from swarmd.rules.lifecycle import node_loss
 from swarmd.store import ReadTx, Store, WriteTx, get_cluster
 from workers.manager.common import cluster_settings
 from workers.manager.dispatcher.sessions import Sessions

@@ -9,10 +9,10 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import networks, task_labels, tasks
-from swarmd.api.scheduling import pairs
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.rpc.sockets import is_loopback, join_host_port, split_host_port
+from swarmd.rules.scheduling import pairs
+from swarmd.rules.settings import options
 from swarmd.security.identity import Caller
 from swarmd.store import ReadTx, by
 

@@ -5,7 +5,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes
-from swarmd.api.scheduling import pairs
+from swarmd.rules.scheduling import pairs
 from swarmd.store import ReadTx, WriteTx, by
 
 _NAME: Final = re.compile(r"[^,\s]+")

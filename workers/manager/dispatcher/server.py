@@ -9,14 +9,14 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import tasks, times
 from swarmd.api.conditions import NodeCondition
-from swarmd.api.lifecycle import shutdown
 from swarmd.api.protos import dispatcher_pb2_grpc
-from swarmd.api.scheduling import vitals
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import PermissionDeniedError, Status, SwarmError
 from swarmd.rpc.authorize import get_caller
 from swarmd.rpc.sockets import split_host_port
+from swarmd.rules.lifecycle import shutdown
+from swarmd.rules.scheduling import vitals
 from swarmd.store import (
     Created,
     Deleted,

@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
-from swarmd.api.lifecycle.shutdown import Phase
-from swarmd.api.scheduling.vitals import Vitals
 from swarmd.common import ids
 from swarmd.common.clock import Clock
 from swarmd.errors import Status, SwarmError, UnavailableError
+from swarmd.rules.lifecycle.shutdown import Phase
+from swarmd.rules.scheduling.vitals import Vitals
 from workers.manager.dispatcher.heartbeats import DEFAULT_PERIOD_SECONDS
 
 _MAX_ATTEMPTS: Final = 3

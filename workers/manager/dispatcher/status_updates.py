@@ -10,13 +10,13 @@ from typing import Final
 from swarmd import api
 from swarmd.api import conditions, tasks, times
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.lifecycle import node_loss, task_restarts
-from swarmd.api.replicas import _observations
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.backoff import Backoff
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError, TooLargeError
+from swarmd.rules.lifecycle import node_loss, task_restarts
+from swarmd.rules.replicas import _observations
 from swarmd.store import Store, WriteTx
 from workers.manager.common.guard import Guard, SkippedError
 from workers.manager.common.placement import affinity, data_homes, exclusive

@@ -11,11 +11,11 @@ from random import Random
 from typing import Any, Final
 
 from swarmd.api import tasks, times
-from swarmd.api.labels import VERSION_OF
-from swarmd.api.releases.payload_versions import base_name, version_number
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
+from swarmd.rules.labels import VERSION_OF
+from swarmd.rules.releases.payload_versions import base_name, version_number
 from swarmd.store import ReadTx, Store, WriteTx, by
 from workers.manager.common.guard import Guard
 from workers.manager.common.history import retention

@@ -5,8 +5,8 @@ from random import Random
 from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.lifecycle.moves import describe_failure, is_draining
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.lifecycle.moves import describe_failure, is_draining
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.common import slots
 from workers.manager.common.placement import affinity

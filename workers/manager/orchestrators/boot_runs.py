@@ -12,8 +12,8 @@ from typing import Any
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.settings import options
 from swarmd.store import AnyChange, ReadTx, Select, Updated, WriteTx, by
 from workers.manager.common.loop import Change, Loop
 from workers.manager.orchestrators import event_filters, exited_slots, last_runs

@@ -11,14 +11,13 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import services, tasks, times
-from swarmd.api.jobs import schedules
-from swarmd.api.jobs.runs import LATE_SECONDS
-from swarmd.api.jobs.schedules import Overlap, Schedule, is_for_swarm_cronjob
-from swarmd.api.runtime import images
+from swarmd.api import images, services, tasks, times
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.jobs import schedules
+from swarmd.rules.jobs.runs import LATE_SECONDS
+from swarmd.rules.jobs.schedules import Overlap, Schedule, is_for_swarm_cronjob
 from swarmd.store import Created, Deleted, Event, Select, Store, Updated, WriteTx, by
 from workers.manager.common.loop import Change, TimedLoop
 from workers.manager.orchestrators import event_filters

@@ -11,10 +11,11 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import defaults, services, tasks
-from swarmd.api.lifecycle import moves
-from swarmd.api.releases import canaries
+from swarmd.api import services, tasks
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules import defaults
+from swarmd.rules.lifecycle import moves
+from swarmd.rules.releases import canaries
 from workers.manager.common.placement import causes, fit
 from workers.manager.common.placement.causes import Cause
 from workers.manager.common.placement.dirty import is_dirty

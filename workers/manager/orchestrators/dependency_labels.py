@@ -10,11 +10,12 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, tasks
-from swarmd.api.settings import options
+from swarmd.api import tasks
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import iter_cooperatively
+from swarmd.rules import labels
+from swarmd.rules.settings import options
 from swarmd.store import AnyChange, Created, ReadTx, Select, Store, Updated, WriteTx, by
 from workers.manager.common.loop import Loop
 

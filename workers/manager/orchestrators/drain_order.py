@@ -9,9 +9,10 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from swarmd import api
-from swarmd.api import defaults, nodes, services, tasks
-from swarmd.api.lifecycle import dependencies, moves
-from swarmd.api.settings import options
+from swarmd.api import nodes, services, tasks
+from swarmd.rules import defaults
+from swarmd.rules.lifecycle import dependencies, moves
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, by
 from workers.manager.common import slots
 from workers.manager.common.placement import affinity, fit

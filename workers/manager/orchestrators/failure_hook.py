@@ -9,10 +9,10 @@ from random import Random
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.jobs import runs
-from swarmd.api.settings.options import OPTIONS
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common import ids
+from swarmd.rules.jobs import runs
+from swarmd.rules.settings.options import OPTIONS
 from swarmd.store import WriteTx, by, get_cluster
 from workers.manager.orchestrators import new_task
 from workers.manager.orchestrators.replica_restarts.replacements import shut_down

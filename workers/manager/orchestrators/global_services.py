@@ -7,14 +7,14 @@ from typing import Any
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.lifecycle.moves import find_pair
-from swarmd.api.releases import canaries
-from swarmd.api.scheduling import pairs
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common import ids
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import iter_cooperatively
+from swarmd.rules.lifecycle.moves import find_pair
+from swarmd.rules.releases import canaries
+from swarmd.rules.scheduling import pairs
+from swarmd.rules.settings import options
 from swarmd.store import (
     AnyChange,
     Deleted,

@@ -12,9 +12,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.jobs import runs
-from swarmd.api.scheduling import pairs
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.jobs import runs
+from swarmd.rules.scheduling import pairs
 from swarmd.store import ReadTable, ReadTx
 from workers.manager.common import slots
 from workers.manager.common.placement import fit, hosts

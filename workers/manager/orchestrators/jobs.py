@@ -12,8 +12,8 @@ from typing import Any
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.jobs import runs
 from swarmd.common import ids
+from swarmd.rules.jobs import runs
 from swarmd.store import (
     AnyChange,
     ReadTx,

@@ -2,9 +2,9 @@
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.lifecycle import stopping
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, by
 from workers.manager.common import slots
 from workers.manager.common.placement import fit

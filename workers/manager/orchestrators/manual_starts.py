@@ -4,12 +4,13 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, services, tasks
-from swarmd.api.lifecycle import breakers, dependencies, stopping, task_restarts
+from swarmd.api import services, tasks
 from swarmd.api.protos.governor_pb2 import Breaker
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.errors import NotFoundError
+from swarmd.rules import defaults
+from swarmd.rules.lifecycle import breakers, dependencies, stopping, task_restarts
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common import slots
 from workers.manager.common.placement.dirty import is_dirty

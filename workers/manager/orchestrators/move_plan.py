@@ -10,13 +10,14 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, nodes, services, tasks, times
-from swarmd.api.lifecycle import breakers, moves
-from swarmd.api.lifecycle.moves import Reason
-from swarmd.api.networking import domains
-from swarmd.api.releases import canaries
-from swarmd.api.settings import options
+from swarmd.api import nodes, services, tasks, times
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules import defaults
+from swarmd.rules.lifecycle import breakers, moves
+from swarmd.rules.lifecycle.moves import Reason
+from swarmd.rules.networking import domains
+from swarmd.rules.releases import canaries
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, by
 from workers.manager.common import slots
 from workers.manager.common.placement import fit

@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.lifecycle.moves import Reason, source_id
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import iter_cooperatively
+from swarmd.rules.lifecycle.moves import Reason, source_id
 from swarmd.store import AnyChange, Select, Store, by
 from workers.manager.common.loop import Change, TimedLoop
 from workers.manager.orchestrators import actions, drain_order, event_filters, move_plan, moves

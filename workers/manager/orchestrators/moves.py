@@ -1,4 +1,4 @@
-"""The store changes that request, begin and end a move. See `swarmd.api.lifecycle.moves`.
+"""The store changes that request, begin and end a move. See `swarmd.rules.lifecycle.moves`.
 
 Each change verifies its preconditions, because the slot may have changed since it was planned.
 """
@@ -9,11 +9,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.lifecycle import moves
-from swarmd.api.lifecycle.moves import Reason
-from swarmd.api.replicas import overlap, traits
 from swarmd.api.task_labels import TaskLabel
 from swarmd.errors import FailedPreconditionError, NotFoundError
+from swarmd.rules.lifecycle import moves
+from swarmd.rules.lifecycle.moves import Reason
+from swarmd.rules.replicas import overlap, traits
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.common import slots
 from workers.manager.common.placement import affinity

@@ -9,11 +9,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.lifecycle import breakers, dependencies, moves
-from swarmd.api.networking import private_networks
-from swarmd.api.releases import canaries
-from swarmd.api.replicas import _observations, failures, loops
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.lifecycle import breakers, dependencies, moves
+from swarmd.rules.networking import private_networks
+from swarmd.rules.releases import canaries
+from swarmd.rules.replicas import _observations, failures, loops
 from swarmd.store import ReadTx, WriteTx, get_cluster
 from workers.manager.common import slots
 from workers.manager.common.history import builds, early_crashes

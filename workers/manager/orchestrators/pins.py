@@ -7,11 +7,11 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.jobs import runs
-from swarmd.api.replicas import traits
-from swarmd.api.runtime import replica_data
-from swarmd.api.settings import options
 from swarmd.common.clock import Clock
+from swarmd.rules.jobs import runs
+from swarmd.rules.replicas import traits
+from swarmd.rules.runtime import replica_data
+from swarmd.rules.settings import options
 from swarmd.store import AnyChange, Deleted, Select, Store, Updated, WriteTx, by
 from workers.manager.common.loop import Change, Loop
 from workers.manager.common.placement import affinity, data_homes

@@ -13,15 +13,16 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults, services, tasks
-from swarmd.api.jobs import runs
-from swarmd.api.networking import endpoints
+from swarmd.api import services, tasks
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.backoff import Backoff
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import iter_cooperatively, wait_event
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
+from swarmd.rules import defaults
+from swarmd.rules.jobs import runs
+from swarmd.rules.networking import endpoints
 from swarmd.store import (
     Created,
     Deleted,

@@ -7,15 +7,16 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults, services, tasks
-from swarmd.api.jobs import runs
-from swarmd.api.releases import canaries
-from swarmd.api.replicas import failures, releases
-from swarmd.api.replicas._proof import seconds_to_proof
-from swarmd.api.replicas.state import PROBLEMS, State
-from swarmd.api.replicas.summary import Summary
+from swarmd.api import services, tasks
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import iter_cooperatively
+from swarmd.rules import defaults
+from swarmd.rules.jobs import runs
+from swarmd.rules.releases import canaries
+from swarmd.rules.replicas import failures, releases
+from swarmd.rules.replicas._proof import seconds_to_proof
+from swarmd.rules.replicas.state import PROBLEMS, State
+from swarmd.rules.replicas.summary import Summary
 from swarmd.store import AnyChange, ReadTx, Select, Store, Updated, by
 from workers.manager.common.facts import facts_of
 from workers.manager.common.history import builds, records, service_history

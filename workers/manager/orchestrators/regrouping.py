@@ -7,11 +7,12 @@ from random import Random
 from typing import Any
 
 from swarmd import api
-from swarmd.api import defaults, nodes, tasks
-from swarmd.api.lifecycle.moves import Reason
+from swarmd.api import nodes, tasks
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
 from swarmd.errors import FailedPreconditionError, NotFoundError
+from swarmd.rules import defaults
+from swarmd.rules.lifecycle.moves import Reason
 from swarmd.store import AnyChange, Select, Store, Updated, WriteTx
 from workers.manager.common.loop import Change, Loop
 from workers.manager.common.placement import affinity, colocation

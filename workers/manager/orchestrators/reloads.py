@@ -4,11 +4,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, tasks
-from swarmd.api.lifecycle import reloads
-from swarmd.api.releases import artifacts
-from swarmd.api.runtime import secret_env
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.lifecycle import reloads
+from swarmd.rules.releases import artifacts
+from swarmd.rules.runtime import secret_env
+from swarmd.rules.settings import options
 from swarmd.store import WriteTx
 from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.orchestrators import new_task

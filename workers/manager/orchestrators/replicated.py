@@ -6,9 +6,8 @@ from random import Random
 from typing import Any, NamedTuple
 
 from swarmd import api
-from swarmd.api import nodes, services, tasks
+from swarmd.api import images, nodes, services, tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.runtime import images
 from swarmd.common import ids
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import iter_cooperatively

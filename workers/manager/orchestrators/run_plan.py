@@ -11,9 +11,9 @@ during an outage, or may have to start over.
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.conditions import UpdateCondition
-from swarmd.api.jobs import runs
-from swarmd.api.jobs.runs import BY_SCHEDULE
-from swarmd.api.jobs.schedules import Overlap, Schedule
+from swarmd.rules.jobs import runs
+from swarmd.rules.jobs.runs import BY_SCHEDULE
+from swarmd.rules.jobs.schedules import Overlap, Schedule
 
 
 def step(

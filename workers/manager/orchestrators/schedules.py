@@ -8,9 +8,9 @@ from typing import Any
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.jobs import runs, schedules
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.jobs import runs, schedules
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Updated, WriteTx, by
 from workers.manager.common.guard import SkippedError
 from workers.manager.common.loop import Deadlines, TimedLoop

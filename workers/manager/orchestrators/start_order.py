@@ -5,11 +5,11 @@ from collections.abc import Collection, Iterable, Iterator
 from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.lifecycle import dependencies, stopping
-from swarmd.api.lifecycle.dependencies import Condition
-from swarmd.api.releases import revisions
-from swarmd.api.replicas.releases import has_release, release_of
 from swarmd.api.task_labels import StartReason, TaskLabel
+from swarmd.rules.lifecycle import dependencies, stopping
+from swarmd.rules.lifecycle.dependencies import Condition
+from swarmd.rules.releases import revisions
+from swarmd.rules.replicas.releases import has_release, release_of
 from swarmd.store import ReadTx, by
 from swarmd.store.tables import task_name
 from workers.manager.common.history import migrations, service_history

@@ -12,10 +12,10 @@ from typing import Any, NamedTuple
 
 from swarmd import api
 from swarmd.api import networks, nodes, services, tasks
-from swarmd.api.jobs import runs
-from swarmd.api.scheduling import pairs
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.concurrency import iter_cooperatively
+from swarmd.rules.jobs import runs
+from swarmd.rules.scheduling import pairs
 from swarmd.store import AnyChange, Deleted, ReadTx, Select, Updated, WriteTx, by
 from workers.manager.common import slots
 from workers.manager.common.loop import Change, Loop

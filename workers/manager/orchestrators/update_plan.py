@@ -22,13 +22,14 @@ from itertools import pairwise
 from typing import Final
 
 from swarmd import api
-from swarmd.api import conditions, defaults, labels, nodes, services, tasks, times
+from swarmd.api import conditions, nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition, UpdateCondition
-from swarmd.api.lifecycle import moves, node_loss, reloads, task_restarts
-from swarmd.api.replicas import failures, overlap, traits
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.api.tasks import Impairment
+from swarmd.rules import defaults, labels
+from swarmd.rules.lifecycle import moves, node_loss, reloads, task_restarts
+from swarmd.rules.replicas import failures, overlap, traits
+from swarmd.rules.settings import options
 from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.common.slots import Key, Slot
 from workers.manager.orchestrators.new_task import belongs_to_update

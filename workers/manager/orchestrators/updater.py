@@ -12,15 +12,16 @@ from random import Random
 from typing import Any, Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import services, supervisor_programs, tasks, times
-from swarmd.api.lifecycle import stopping
+from swarmd.api import services, tasks, times
 from swarmd.api.protos.revisions_pb2 import RevisionNote
-from swarmd.api.releases import canaries
-from swarmd.api.replicas import overlap, traits
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import iter_cooperatively
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules import supervisor_programs
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.releases import canaries
+from swarmd.rules.replicas import overlap, traits
 from swarmd.store import AnyChange, ReadTx, Select, Store, Updated, WriteTx, by
 from workers.manager.common import slots
 from workers.manager.common.guard import SkippedError

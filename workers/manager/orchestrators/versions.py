@@ -11,11 +11,11 @@ from typing import Final, NamedTuple
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import dependencies, stopping
-from swarmd.api.releases import canaries
-from swarmd.api.replicas.releases import has_release
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import dependencies, stopping
+from swarmd.rules.releases import canaries
+from swarmd.rules.replicas.releases import has_release
 from swarmd.store import ReadTx, by
 from workers.manager.common.placement import causes, fit, unfinished_updates
 from workers.manager.common.placement.dirty import is_dirty

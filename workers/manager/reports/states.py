@@ -1,4 +1,4 @@
-"""Compute and serve the states of the stored services. See `swarmd.api.replicas`."""
+"""Compute and serve the states of the stored services. See `swarmd.rules.replicas`."""
 
 import dataclasses
 import operator
@@ -6,14 +6,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api.lifecycle import dependencies
 from swarmd.api.protos.states_pb2 import ListStatesRequest, ListStatesResponse
 from swarmd.api.protos.states_pb2_grpc import StatesServicer
-from swarmd.api.replicas import messages
-from swarmd.api.replicas.slots import Facts
-from swarmd.api.replicas.summary import Summary
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import iter_cooperatively
+from swarmd.rules.lifecycle import dependencies
+from swarmd.rules.replicas import messages
+from swarmd.rules.replicas.slots import Facts
+from swarmd.rules.replicas.summary import Summary
 from swarmd.store import ReadTx, Store
 from workers.manager.common.facts import facts_of
 from workers.manager.common.guard import Guard

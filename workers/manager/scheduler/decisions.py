@@ -6,8 +6,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, times
-from swarmd.api.runtime import replica_data
 from swarmd.errors import SwarmError
+from swarmd.rules.runtime import replica_data
 from swarmd.store import WriteTx
 from workers.manager.common.ipam.address_pool import AddressPool
 from workers.manager.common.placement import affinity, data_homes, exclusive, local_data

@@ -14,7 +14,6 @@ from typing import Any, Final, Self
 from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.networking import network_addresses
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeRequest,
     ExplainNodeResponse,
@@ -25,10 +24,11 @@ from swarmd.api.protos.explain_pb2 import (
     Placement,
 )
 from swarmd.api.protos.explain_pb2_grpc import ExplainServicer
-from swarmd.api.runtime import replica_data
 from swarmd.api.task_labels import TaskLabel
 from swarmd.api.tasks import impairment
 from swarmd.errors import InvalidArgumentError, NotFoundError
+from swarmd.rules.networking import network_addresses
+from swarmd.rules.runtime import replica_data
 from swarmd.store import ReadTx, Store, by
 from workers.manager.common.ipam.address_pool import count_used
 from workers.manager.common.placement import affinity, colocation

@@ -12,13 +12,13 @@ from functools import lru_cache
 from typing import Final
 
 from swarmd import api
-from swarmd.api import networks, nodes, tasks
-from swarmd.api.networking import listening
-from swarmd.api.runtime import confinement, images
-from swarmd.api.scheduling import pairs
-from swarmd.api.scheduling.engines import EngineKind, engine_of
-from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.api.settings import options
+from swarmd.api import images, networks, nodes, tasks
+from swarmd.rules.networking import listening
+from swarmd.rules.runtime import confinement
+from swarmd.rules.scheduling import pairs
+from swarmd.rules.scheduling.engines import EngineKind, engine_of
+from swarmd.rules.scheduling.node_problems import ProblemKind
+from swarmd.rules.settings import options
 from workers.manager.common.placement import constraints
 from workers.manager.scheduler.node_info import Demand, NodeInfo
 from workers.manager.scheduler.volumes import VolumeSet, cluster_mounts

@@ -10,8 +10,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.lifecycle import task_restarts
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.lifecycle import task_restarts
 from swarmd.store import ReadTx, by
 from workers.manager.common import slots
 from workers.manager.common.placement import affinity, fit, hosts

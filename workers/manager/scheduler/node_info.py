@@ -7,10 +7,10 @@ from typing import Final, NamedTuple
 
 from swarmd import api
 from swarmd.api import nodes
-from swarmd.api.runtime.host_tasks import taken_ports
-from swarmd.api.scheduling import node_problems
-from swarmd.api.scheduling.engines import EngineKind
-from swarmd.api.scheduling.resources import GenericPool, wanted
+from swarmd.rules.runtime.host_tasks import taken_ports
+from swarmd.rules.scheduling import node_problems
+from swarmd.rules.scheduling.engines import EngineKind
+from swarmd.rules.scheduling.resources import GenericPool, wanted
 
 UNLIMITED: Final = 1 << 62
 FAILURE_WINDOW_SECONDS: Final = 5 * 60.0

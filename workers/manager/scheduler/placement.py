@@ -10,8 +10,8 @@ from itertools import islice
 from typing import NamedTuple
 
 from swarmd import api
-from swarmd.api.scheduling.engines import engine_of
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.scheduling.engines import engine_of
 from workers.manager.scheduler.filters import apply_filters, explain, filters_for
 from workers.manager.scheduler.node_info import Demand, NodeInfo, Reservation
 from workers.manager.scheduler.node_set import NodeSet

@@ -4,9 +4,10 @@ import shlex
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, supervisor_programs, tasks
+from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.scheduling import pairs
+from swarmd.rules import labels, supervisor_programs
+from swarmd.rules.scheduling import pairs
 from swarmd.store import ReadTx, get_cluster
 from swarmd.system.service_managers import endpoint_variables
 

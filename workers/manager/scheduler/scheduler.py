@@ -11,13 +11,13 @@ from swarmd.api import nodes, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.data_pb2 import ReplicaData
 from swarmd.api.protos.pins_pb2 import Pin
-from swarmd.api.runtime import replica_data
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import iter_cooperatively
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
+from swarmd.rules.runtime import replica_data
+from swarmd.rules.settings import options
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, Watcher, by
 from swarmd.store.events import AnyChange
 from workers.manager.common.guard import Guard

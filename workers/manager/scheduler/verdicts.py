@@ -13,10 +13,10 @@ from swarmd.api import networks, nodes, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.explain_pb2 import FilterVerdict, NodeVerdict, Placement
-from swarmd.api.runtime import confinement
-from swarmd.api.scheduling.engines import engine_of
-from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.api.settings import options
+from swarmd.rules.runtime import confinement
+from swarmd.rules.scheduling.engines import engine_of
+from swarmd.rules.scheduling.node_problems import ProblemKind
+from swarmd.rules.settings import options
 from workers.manager.common.placement import constraints
 from workers.manager.scheduler import filters, holds
 from workers.manager.scheduler.filters import Filter

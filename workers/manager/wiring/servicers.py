@@ -4,8 +4,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
 
-from swarmd.api.runtime import exec_requests
 from swarmd.common.clock import Clock
+from swarmd.rules.runtime import exec_requests
 from swarmd.security.identity import UnixAccount
 from swarmd.store import Store
 from workers.manager.common.cluster_settings import SettingsApi

@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import Any
 
-from swarmd.api.lifecycle.health_checks import Request
+from swarmd.rules.lifecycle.health_checks import Request
 from swarmd.state.state_dir import StateDir
 from swarmd.system.trees import remove_tree
 from workers.agent.executors.choose import Engines

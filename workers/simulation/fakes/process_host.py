@@ -9,10 +9,10 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api.runtime import replica_data
-from swarmd.api.runtime.confinement import Level
 from swarmd.common.clock import Clock
 from swarmd.config import NodeConfig
+from swarmd.rules.runtime import replica_data
+from swarmd.rules.runtime.confinement import Level
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.common.problems import Problems

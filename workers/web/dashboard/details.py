@@ -10,7 +10,6 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api import tasks, times
-from swarmd.api.display import journal
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeRequest,
     ExplainNodeResponse,
@@ -24,8 +23,9 @@ from swarmd.api.protos.journal_pb2 import JournalEntry, ListJournalRequest
 from swarmd.api.protos.journal_pb2_grpc import JournalStub
 from swarmd.api.protos.programs_pb2 import ListEventsRequest
 from swarmd.api.protos.programs_pb2_grpc import ProgramsStub
-from swarmd.api.replicas import failures
-from swarmd.api.runtime import task_logs
+from swarmd.rules.display import journal
+from swarmd.rules.replicas import failures
+from swarmd.rules.runtime import task_logs
 from workers.web.cluster import Cluster
 from workers.web.dashboard.views import View
 

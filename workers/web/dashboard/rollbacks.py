@@ -14,12 +14,12 @@ from swarmd.api.protos.deployments_pb2 import (
 from swarmd.api.protos.deployments_pb2_grpc import DeploymentsStub
 from swarmd.api.protos.revisions_pb2 import ListStackRevisionsRequest
 from swarmd.api.protos.revisions_pb2_grpc import ReleasesStub
-from swarmd.api.releases import spec_diff
-from swarmd.api.releases.rollbacks import Target
 from swarmd.common import ids
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc import rollbacks
 from swarmd.rpc.unsupported import joining_error
+from swarmd.rules.releases import spec_diff
+from swarmd.rules.releases.rollbacks import Target
 from workers.web.cluster import Cluster
 from workers.web.dashboard.views import View
 from workers.web.http.messages import HttpError

@@ -11,15 +11,15 @@ from typing import Any, Final
 from grpc import aio
 
 from swarmd.api import services, times
-from swarmd.api.display.domains import awaits_retry, display_issuer
 from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.deployments_pb2_grpc import DeploymentsStub
 from swarmd.api.protos.proxy_pb2 import DomainStatus, ListDomainsRequest
 from swarmd.api.protos.proxy_pb2_grpc import ProxyStub
-from swarmd.api.releases import deployments
-from swarmd.api.releases.reports import summarize
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
+from swarmd.rules.display.domains import awaits_retry, display_issuer
+from swarmd.rules.releases import deployments
+from swarmd.rules.releases.reports import summarize
 from workers.web.dashboard.views import View
 
 _MAX_FOLLOWED: Final = 10  # each is a concurrent call, which counts against the user's budget

@@ -6,16 +6,17 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, nodes, services, tasks, times
-from swarmd.api.display.next_run import find_next_run
+from swarmd.api import nodes, services, tasks, times
 from swarmd.api.enums import enum_name
-from swarmd.api.jobs import runs
-from swarmd.api.networking import listening
 from swarmd.api.protos.condition_pb2 import GetConditionResponse, NodeCondition
 from swarmd.api.protos.states_pb2 import ServiceState
-from swarmd.api.replicas.state import SEVERITY, State
-from swarmd.api.scheduling import node_problems
 from swarmd.features.docker_json.enums import AVAILABILITIES, NODE_STATES
+from swarmd.rules import labels
+from swarmd.rules.display.next_run import find_next_run
+from swarmd.rules.jobs import runs
+from swarmd.rules.networking import listening
+from swarmd.rules.replicas.state import SEVERITY, State
+from swarmd.rules.scheduling import node_problems
 
 View = dict[str, Any]
 _MAX_PROBLEMS: Final = 20

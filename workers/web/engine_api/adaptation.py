@@ -8,10 +8,10 @@ network. Ports are then published in host mode, so that the service can still ru
 from collections.abc import Mapping, Sequence
 
 from swarmd import api
-from swarmd.api.labels import STACK
-from swarmd.api.networking import routing_mesh
+from swarmd.api import images
 from swarmd.api.networks import NODES, driver, is_allocated, is_predefined
-from swarmd.api.runtime import images
+from swarmd.rules.labels import STACK
+from swarmd.rules.networking import routing_mesh
 
 
 def adapt(

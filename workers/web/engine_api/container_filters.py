@@ -5,9 +5,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.lifecycle import health_checks
 from swarmd.features.docker_json.enums import PROTOCOLS
 from swarmd.features.docker_json.tables import JsonObject
+from swarmd.rules.lifecycle import health_checks
 from workers.web.engine_api import queries
 from workers.web.http.messages import HttpError
 

@@ -12,10 +12,10 @@ from grpc import aio
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.protos.exec_pb2 import ExecOutput, ExecRequest, TerminalSize
-from swarmd.api.runtime import exec_requests
 from swarmd.common.concurrency import OwnedTasks, cancel_and_wait, wait_any
 from swarmd.errors import SwarmError
 from swarmd.rpc.exec_calls import RemoteCommand, start_command
+from swarmd.rules.runtime import exec_requests
 from workers.web.engine_api import passthrough, queries
 from workers.web.engine_api.host_processes import with_engine_fallback
 from workers.web.http.messages import (

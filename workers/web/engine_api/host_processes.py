@@ -21,14 +21,15 @@ import humanize
 import psutil
 
 from swarmd import api
-from swarmd.api import defaults, tasks, times
+from swarmd.api import tasks, times
 from swarmd.api.protos.signals_pb2 import SignalReply, SignalRequest
-from swarmd.api.runtime import host_tasks
 from swarmd.common.concurrency import time_limit
 from swarmd.errors import InvalidArgumentError, UnavailableError
 from swarmd.features.docker_json.field_codecs import ZERO_TIME, format_time
 from swarmd.features.docker_json.tables import JsonObject
 from swarmd.rpc.node_calls import call_node, decode
+from swarmd.rules import defaults
+from swarmd.rules.runtime import host_tasks
 from workers.web.engine_api import (
     container_filters,
     disk_usage,

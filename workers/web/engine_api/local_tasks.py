@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Iterable
 from typing import Final
 
 from swarmd import api
-from swarmd.api.runtime import images
+from swarmd.api import images
 from swarmd.errors import UnavailableError
 from swarmd.state import task_file
 from swarmd.state.sqlite_reading import connect_read_only

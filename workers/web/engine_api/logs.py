@@ -12,7 +12,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from grpc import StatusCode, aio
 
 from swarmd import api
-from swarmd.api.runtime import task_logs as log_api
+from swarmd.rules.runtime import task_logs as log_api
 from workers.web.cluster import Cluster
 from workers.web.engine_api import queries, removed_tasks
 from workers.web.engine_api.timestamps import NANO, parse_nanoseconds

@@ -10,12 +10,12 @@ from grpc import StatusCode, aio
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.networking import network_addresses
 from swarmd.api.networks import OVERLAY, is_encrypted, is_ingress, is_predefined, overlay_drivers
-from swarmd.api.settings import service_warnings
 from swarmd.errors import NotFoundError, UnavailableError
 from swarmd.features.docker_json.networks import network_to_json, read_network
 from swarmd.features.docker_json.tables import lowercase_keys
+from swarmd.rules.networking import network_addresses
+from swarmd.rules.settings import service_warnings
 from swarmd.state.engine_bridges import OWNER_LABEL, bridge_name
 from workers.web.cluster import Cluster
 from workers.web.engine_api import local_tasks, queries

@@ -7,11 +7,11 @@ address and `security_opt`, so an omission does not show that the user wants the
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels
-from swarmd.api.networking import listening
-from swarmd.api.runtime import images
-from swarmd.api.settings import options, spec_defaults
+from swarmd.api import images
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules import labels
+from swarmd.rules.networking import listening
+from swarmd.rules.settings import options, spec_defaults
 
 _NAMES: Final = (
     *("listen", "isolate", "private_network", "docker_socket", "socket_owner", "socket_mode"),

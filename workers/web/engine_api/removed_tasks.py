@@ -8,7 +8,7 @@ from collections import OrderedDict
 from typing import Final
 
 from swarmd import api
-from swarmd.api.runtime import task_logs
+from swarmd.rules.runtime import task_logs
 
 _MAX_TASKS: Final = 50_000
 _recent: Final[OrderedDict[tuple[str, str], tuple[str, str, int]]] = OrderedDict()

@@ -7,17 +7,17 @@ from random import Random, SystemRandom
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults
-from swarmd.api.networking import domains, routing_mesh
 from swarmd.api.networks import spans_nodes
-from swarmd.api.releases import revisions
-from swarmd.api.releases.equivalence import keep_stored_form
-from swarmd.api.runtime import replica_data
-from swarmd.api.scheduling.constraints import InvalidConstraintError
-from swarmd.api.scheduling.placement_keys import find_mistakes
-from swarmd.api.settings import cluster_warnings, service_warnings
 from swarmd.features.docker_json.services import SERVICE, STATUS, read_service
 from swarmd.features.docker_json.tables import JsonObject, to_json
+from swarmd.rules import defaults
+from swarmd.rules.networking import domains, routing_mesh
+from swarmd.rules.releases import revisions
+from swarmd.rules.releases.equivalence import keep_stored_form
+from swarmd.rules.runtime import replica_data
+from swarmd.rules.scheduling.constraints import InvalidConstraintError
+from swarmd.rules.scheduling.placement_keys import find_mistakes
+from swarmd.rules.settings import cluster_warnings, service_warnings
 from workers.web.cluster import Cluster
 from workers.web.engine_api import protections, queries
 from workers.web.engine_api.adaptation import adapt, adapt_stack_process

@@ -5,7 +5,6 @@ from pathlib import Path
 import click
 
 from swarmd.api import nodes
-from swarmd.api.display.words import counted
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
@@ -17,6 +16,7 @@ from swarmd.ctl.servers import setup
 from swarmd.ctl.servers.addition import Addition
 from swarmd.ctl.servers.packages import Package
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.display.words import counted
 
 
 @click.command(

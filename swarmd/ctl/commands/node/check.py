@@ -25,7 +25,6 @@ from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.networks import CARRIER, NODES, OVERLAY, overlay_drivers, shown_driver
 from swarmd.api.nodes import is_ready, why_unavailable
-from swarmd.api.scheduling import node_problems
 from swarmd.common.concurrency import OwnedTasks, time_limit, wait_any
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.ctl.client.connection import Control, with_control
@@ -36,6 +35,7 @@ from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.render import warn_wrapped
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.servers import node_addresses
+from swarmd.rules.scheduling import node_problems
 
 _IMAGE: Final = "busybox"
 _TIMEOUT_SECONDS: Final = 60.0

@@ -9,7 +9,6 @@ from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.condition_pb2 import NodeCondition
-from swarmd.api.scheduling import node_problems
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import SELF, list_all, list_tasks, local_node_id, resolve
 from swarmd.ctl.command_line.click_extensions import AliasedGroup, LazyCommand
@@ -52,6 +51,7 @@ from swarmd.ctl.views.task_table import ps_options, show_ps
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.rpc.updates import update_object
+from swarmd.rules.scheduling import node_problems
 
 _Availability = api.NodeSpec.Availability
 _NANO = 10**9

@@ -4,12 +4,12 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from swarmd import api
-from swarmd.api import defaults
-from swarmd.api.display.words import counted
-from swarmd.api.scheduling.mobility import is_pinned
 from swarmd.ctl.client.resolve import display_name
 from swarmd.ctl.command_line.warning import format_warning
 from swarmd.ctl.output.table import printable
+from swarmd.rules import defaults
+from swarmd.rules.display.words import counted
+from swarmd.rules.scheduling.mobility import is_pinned
 
 if TYPE_CHECKING:
     from swarmd.api.protos.maintenance_pb2 import TaskChange

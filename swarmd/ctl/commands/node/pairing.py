@@ -5,7 +5,6 @@ import click
 from swarmd import api
 from swarmd.api import nodes, tasks
 from swarmd.api.protos.maintenance_pb2 import PairNodesRequest, TransferRequest
-from swarmd.api.scheduling import pairs
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks, resolve
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
@@ -14,6 +13,7 @@ from swarmd.ctl.completion import complete_names
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout import moves, transfers
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.rules.scheduling import pairs
 
 
 @click.command(

@@ -8,16 +8,8 @@ import click
 from click.core import ParameterSource
 
 from swarmd import api
-from swarmd.api import labels, networks
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import stopping
-from swarmd.api.networking import routing_mesh
+from swarmd.api import images, networks
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.api.releases import revisions
-from swarmd.api.runtime import images, replica_data
-from swarmd.api.scheduling.placement_keys import find_mistakes
-from swarmd.api.settings import cluster_warnings, service_warnings
-from swarmd.api.settings.node_reports import wait_for_reports
 from swarmd.ctl.client.artifacts import resolve_artifact_flags
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.domains import check_domains
@@ -55,6 +47,15 @@ from swarmd.ctl.stacks import local_images
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc import rollbacks
 from swarmd.rpc.updates import update_object
+from swarmd.rules import labels
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.networking import routing_mesh
+from swarmd.rules.releases import revisions
+from swarmd.rules.runtime import replica_data
+from swarmd.rules.scheduling.placement_keys import find_mistakes
+from swarmd.rules.settings import cluster_warnings, service_warnings
+from swarmd.rules.settings.node_reports import wait_for_reports
 
 
 @click.command(

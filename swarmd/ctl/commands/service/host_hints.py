@@ -4,12 +4,11 @@ import os
 import shutil
 
 from swarmd import api
-from swarmd.api import nodes
-from swarmd.api.runtime import images
-from swarmd.api.scheduling import engines
-from swarmd.api.settings import options
+from swarmd.api import images, nodes
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all
+from swarmd.rules.scheduling import engines
+from swarmd.rules.settings import options
 
 
 async def suggest(control: Control, spec: api.ServiceSpec) -> list[str]:

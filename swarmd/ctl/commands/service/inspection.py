@@ -7,7 +7,6 @@ import click
 from swarmd import api
 from swarmd.api import services
 from swarmd.api.enums import enum_name
-from swarmd.api.jobs import runs
 from swarmd.api.times import seconds
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_tasks, resolve
@@ -20,6 +19,7 @@ from swarmd.ctl.output.render import color_state, format_age, format_size, show_
 from swarmd.ctl.views import states
 from swarmd.ctl.views.rows import format_replicas, protocol_name
 from swarmd.features.docker_json.enums import enum_label
+from swarmd.rules.jobs import runs
 
 _NANO = 10**9
 _State = api.UpdateStatus.UpdateState

@@ -6,7 +6,6 @@ from typing import Any
 import click
 
 from swarmd import api
-from swarmd.api.display.next_run import format_next_run
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, list_tasks, resolve
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
@@ -18,6 +17,7 @@ from swarmd.ctl.views import states
 from swarmd.ctl.views.rows import SERVICE_TITLES, name_sort_key, service_fields
 from swarmd.ctl.views.task_table import ps_options, show_ps
 from swarmd.errors import SwarmError
+from swarmd.rules.display.next_run import format_next_run
 
 FILTERS = {
     **COMMON_FILTERS,

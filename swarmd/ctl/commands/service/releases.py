@@ -6,10 +6,8 @@ import click
 
 from swarmd import api
 from swarmd.api import services
-from swarmd.api.display.words import counted
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.api.releases import revisions
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.reconnection import reconnecting
 from swarmd.ctl.client.resolve import resolve
@@ -27,6 +25,8 @@ from swarmd.ctl.rollout.service_changes import Change
 from swarmd.ctl.views.rows import short_image
 from swarmd.rpc import rollbacks
 from swarmd.rpc.updates import send_update
+from swarmd.rules.display.words import counted
+from swarmd.rules.releases import revisions
 
 _service_argument: Final = click.argument(
     "service_name", metavar="SERVICE", shell_complete=complete_names("service")

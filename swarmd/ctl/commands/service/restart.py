@@ -7,7 +7,6 @@ import click
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.jobs import runs
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.ctl.client import replicas
 from swarmd.ctl.client.connection import Control, with_control
@@ -17,6 +16,7 @@ from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.rollout.following import run_operation
 from swarmd.ctl.rollout.options import Options
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules.jobs import runs
 
 all_at_once_option: Final = click.option(
     "--all-at-once",

@@ -2,7 +2,6 @@
 
 import click
 
-from swarmd.api.display.words import counted
 from swarmd.api.protos.governor_pb2 import (
     ResumeServiceRequest,
 )
@@ -10,6 +9,7 @@ from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import resolve
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.completion import name_arguments
+from swarmd.rules.display.words import counted
 
 
 @click.command(

@@ -4,8 +4,6 @@ import click
 
 from swarmd import api
 from swarmd.api import services
-from swarmd.api.jobs import runs, schedules
-from swarmd.api.jobs.schedules import Overlap, Schedule
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.replicas import require_started
@@ -18,6 +16,8 @@ from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.service_changes import Change
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc.updates import update_object
+from swarmd.rules.jobs import runs, schedules
+from swarmd.rules.jobs.schedules import Overlap, Schedule
 
 
 @click.command(

@@ -8,10 +8,7 @@ import click
 
 from swarmd import api
 from swarmd.api import nodes, tasks
-from swarmd.api.lifecycle import reloads
 from swarmd.api.protos.signals_pb2 import SignalReply, SignalRequest
-from swarmd.api.runtime import signals
-from swarmd.api.settings import options
 from swarmd.ctl.client import replicas
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import display_name, list_all
@@ -19,6 +16,9 @@ from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.output.table import printable
 from swarmd.errors import FailedPreconditionError, SwarmError
+from swarmd.rules.lifecycle import reloads
+from swarmd.rules.runtime import signals
+from swarmd.rules.settings import options
 
 _MAX_CONCURRENT_NODES: Final = 16
 _RUN_COMMAND: Final = 0  # in place of a signal

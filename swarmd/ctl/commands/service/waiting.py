@@ -6,7 +6,6 @@ from typing import Final
 
 import click
 
-from swarmd.api.program_names import name_of
 from swarmd.api.protos.deployments_pb2 import AwaitChangesRequest
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.deployments import start_operation
@@ -17,6 +16,7 @@ from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.service_changes import Change
 from swarmd.errors import ExitStatus
 from swarmd.rpc.lists import if_supported
+from swarmd.rules.program_names import name_of
 
 _NOT_AWAITED: Final = (
     "the change was made but not awaited: a leader of swarmd 0.8.0 cannot follow it while a manager"

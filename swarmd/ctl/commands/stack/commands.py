@@ -5,7 +5,6 @@ from typing import Any, Final
 
 import click
 
-from swarmd.api.labels import STACK
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_labelled, list_stack_objects, list_tasks
 from swarmd.ctl.command_line.click_extensions import AliasedGroup, LazyCommand
@@ -16,6 +15,7 @@ from swarmd.ctl.output.render import quiet_option
 from swarmd.ctl.views.rows import natural_sort_key
 from swarmd.ctl.views.task_table import ps_options, show_ps
 from swarmd.errors import SwarmError
+from swarmd.rules.labels import STACK
 
 _ALIASES: Final = {"up": "deploy", "down": "remove"}
 _TITLES: Final = {"Name": "NAME", "Services": "SERVICES"}

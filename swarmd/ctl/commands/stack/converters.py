@@ -13,7 +13,6 @@ from typing import Any, Final
 import click
 import grpc
 
-from swarmd.api.jobs import calendars
 from swarmd.common.concurrency import time_limit
 from swarmd.ctl.client.connection import connect, with_settings
 from swarmd.ctl.client.resolve import SELF, resolve
@@ -32,6 +31,7 @@ from swarmd.ctl.importers import (
 from swarmd.ctl.importers.draft import Draft, pinning_note
 from swarmd.ctl.settings import Settings, current_settings
 from swarmd.errors import SwarmError
+from swarmd.rules.jobs import calendars
 from swarmd.system import time_zone
 
 _LOOKUP_SECONDS: Final = 5

@@ -8,14 +8,10 @@ from typing import Any, Final
 
 import click
 
-from swarmd.api import labels
+from swarmd.api import images
 from swarmd.api.networks import NODES
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.protos.revisions_pb2 import FileChoices
-from swarmd.api.runtime import host_tasks, images
-from swarmd.api.settings import spec_defaults
-from swarmd.api.settings.node_reports import wait_for_reports
-from swarmd.api.settings.spec_defaults import Source
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.image_digests import RESOLVE_IMAGE_ENV
 from swarmd.ctl.client.references import find_registry_auth
@@ -47,6 +43,11 @@ from swarmd.ctl.stacks.sources import Sources, as_text
 from swarmd.ctl.supervisord import detection
 from swarmd.ctl.values import Strings, flatten
 from swarmd.errors import InvalidArgumentError, SwarmError
+from swarmd.rules import labels
+from swarmd.rules.runtime import host_tasks
+from swarmd.rules.settings import spec_defaults
+from swarmd.rules.settings.node_reports import wait_for_reports
+from swarmd.rules.settings.spec_defaults import Source
 
 _files_option: Final = click.option(
     "-c",

@@ -7,7 +7,6 @@ import click
 from swarmd.api import times
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
-from swarmd.api.releases import deployments
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.deployments import list_deployments
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
@@ -18,6 +17,7 @@ from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options, deployment_options
 from swarmd.ctl.stacks import attempts
+from swarmd.rules.releases import deployments
 
 _SCRIPT_SECONDS: Final = 300.0
 

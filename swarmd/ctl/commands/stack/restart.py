@@ -4,8 +4,7 @@ from functools import partial
 
 import click
 
-from swarmd.api import labels, services
-from swarmd.api.lifecycle import dependencies, stopping
+from swarmd.api import services
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_labelled
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
@@ -13,6 +12,8 @@ from swarmd.ctl.commands.service.flags.definitions import wait_options
 from swarmd.ctl.commands.service.restart import all_at_once_option, restart_all
 from swarmd.ctl.rollout.options import Options
 from swarmd.errors import FailedPreconditionError, NotFoundError
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import dependencies, stopping
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl stack restart shop")

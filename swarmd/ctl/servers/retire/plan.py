@@ -9,7 +9,6 @@ import click
 from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.protos.maintenance_pb2 import Holding, PlanRequest, TaskChange
-from swarmd.api.scheduling import pairs
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all
 from swarmd.ctl.output.table import printable_text
@@ -18,6 +17,7 @@ from swarmd.ctl.servers.roll.plan import replica_name, show_line
 from swarmd.ctl.servers.waiting import listed
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc import holdings
+from swarmd.rules.scheduling import pairs
 
 
 @dataclass(frozen=True, slots=True)

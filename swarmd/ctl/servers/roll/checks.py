@@ -8,12 +8,12 @@ from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.protos.data_pb2 import ListDataRequest
 from swarmd.api.protos.deployments_pb2 import ListDeploymentsRequest
-from swarmd.api.releases import deployments
-from swarmd.api.scheduling import node_problems, pairs
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name
 from swarmd.ctl.servers.logins import NodeHost
 from swarmd.ctl.servers.roll.job import Job
+from swarmd.rules.releases import deployments
+from swarmd.rules.scheduling import node_problems, pairs
 from swarmd.security import unlock_key
 from swarmd.state import locations
 from swarmd.system.processes.boot_ids import kernel_boot_id

@@ -5,12 +5,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from swarmd import api
 from swarmd.api import nodes, services
 from swarmd.api.protos.states_pb2 import ListStatesRequest, ServiceState
-from swarmd.api.replicas.state import WORKING
-from swarmd.api.scheduling import node_problems
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all
 from swarmd.ctl.servers import proxies
 from swarmd.rpc.states import read_states
+from swarmd.rules.replicas.state import WORKING
+from swarmd.rules.scheduling import node_problems
 
 
 async def read_services(control: Control) -> list[ServiceState]:

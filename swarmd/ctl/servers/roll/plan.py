@@ -8,7 +8,6 @@ import click
 
 from swarmd import api
 from swarmd.api import nodes
-from swarmd.api.display.words import counted
 from swarmd.api.protos.maintenance_pb2 import Holding, PlanResponse, TaskChange
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.holdings import read_optional
@@ -18,6 +17,7 @@ from swarmd.ctl.servers.logins import NodeHost
 from swarmd.ctl.servers.roll import draining, health
 from swarmd.ctl.servers.roll.job import Job
 from swarmd.rpc.rolls import Position
+from swarmd.rules.display.words import counted
 
 _WIDTH: Final = 80
 

@@ -13,7 +13,6 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api import nodes, times
-from swarmd.api.display.words import counted
 from swarmd.common.concurrency import background, time_limit
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all
@@ -35,6 +34,7 @@ from swarmd.ctl.servers.waiting import confirm, listed, retry, wait_until_clear
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.rolls import RETIREMENT, Position, Step
+from swarmd.rules.display.words import counted
 
 _CLEANUP_SECONDS: Final = 10.0
 _RESUME: Final = "Run the same command again to resume."

@@ -10,7 +10,6 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes
-from swarmd.api.display.words import counted
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all
 from swarmd.ctl.rollout.moves import follow_changes
@@ -22,6 +21,7 @@ from swarmd.ctl.servers.roll.position import Lock
 from swarmd.ctl.servers.waiting import listed, report, retry, wait_until_clear
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc.rolls import Step
+from swarmd.rules.display.words import counted
 
 _STAYS: Final = (
     "A replica that is pinned, or that every other node has rejected, stays in place\n"

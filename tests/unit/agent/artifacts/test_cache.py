@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from swarmd.api.releases import artifact_sources
-from swarmd.api.releases.artifacts import Release
 from swarmd.errors import UnavailableError
 from swarmd.features.artifacts.limits import ArtifactError
+from swarmd.rules.releases import artifact_sources
+from swarmd.rules.releases.artifacts import Release
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from swarmd.system import trees

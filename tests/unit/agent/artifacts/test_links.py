@@ -7,8 +7,8 @@ from unittest import mock
 import pytest
 
 from swarmd import api
-from swarmd.api.releases import artifacts
 from swarmd.common.clock import SystemClock
+from swarmd.rules.releases import artifacts
 from swarmd.state.artifact_dirs import ArtifactDirs
 from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock

@@ -1,6 +1,6 @@
 """The agent's record of its problems."""
 
-from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from workers.agent.common.problems import Problems
 
 

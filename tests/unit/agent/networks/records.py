@@ -2,8 +2,8 @@
 
 from swarmd import api
 from swarmd.api import conditions, networks
-from swarmd.api.networking import endpoints
 from swarmd.api.protos.discovery_pb2 import FoundNetwork, FoundNode, FoundService
+from swarmd.rules.networking import endpoints
 from workers.agent.networks.view import Records
 
 State = api.TaskState

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.state.state_dir import StateDir
 from swarmd.system.files.disk_space import DiskSpace, Room
 from tests.fakes.clock import FakeClock

@@ -5,8 +5,8 @@ import contextlib
 from collections.abc import Callable
 
 from swarmd import api
-from swarmd.api.scheduling import node_problems
-from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.rules.scheduling import node_problems
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from tests.fakes.clock import FakeClock
 from workers.agent.common.problems import Problems
 from workers.agent.session.description import DescriptionChangedError

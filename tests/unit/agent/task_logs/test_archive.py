@@ -12,7 +12,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.runtime import task_logs
+from swarmd.rules.runtime import task_logs
 from tests.fakes.clock import START, FakeClock
 from tests.support.objects import builders
 from workers.agent.executors.errors import GoneError

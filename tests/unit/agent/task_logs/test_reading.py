@@ -9,7 +9,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.runtime import task_logs
+from swarmd.rules.runtime import task_logs
 from tests.fakes.clock import FakeClock
 from workers.agent.executors.supervisor import log_files, output
 from workers.agent.task_logs import merge

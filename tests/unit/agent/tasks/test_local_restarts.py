@@ -8,8 +8,9 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import conditions, labels, tasks, times
+from swarmd.api import conditions, tasks, times
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules import labels
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from tests.fakes.dispatcher import Type, change

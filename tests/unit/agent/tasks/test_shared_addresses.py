@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from swarmd.api.lifecycle.health_checks import PACKET_MARK
+from swarmd.rules.lifecycle.health_checks import PACKET_MARK
 from tests.support.objects import builders
 from workers.agent.executors.supervisor.messages import HeldSocket
 from workers.agent.networks.isolation.private_tasks import OUTBOUND_MARK

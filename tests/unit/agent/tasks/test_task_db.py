@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.errors import CannotBootError
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.state import task_file
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_file import TaskFile

@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import defaults
+from swarmd.rules import defaults
 from tests.support.objects.compose import stack, stack_error
 
 

@@ -10,7 +10,7 @@ import jsonschema
 import pytest
 
 from docs import stack_schema
-from swarmd.api.settings.options import OPTIONS
+from swarmd.rules.settings.options import OPTIONS
 from tests.support.objects.compose import SCHEMA, schema_errors, service_error
 from tests.support.paths import ROOT
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from swarmd.api.settings import options
 from swarmd.ctl.compose.yaml_writer import write
+from swarmd.rules.settings import options
 from tests.support.objects.compose import project, schema_errors, stack, stack_error
 
 SETUP = "python3 -m venv .venv && .venv/bin/pip install -r requirements.txt"

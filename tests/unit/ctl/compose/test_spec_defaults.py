@@ -6,11 +6,11 @@ import pytest
 
 from swarmd import api
 from swarmd.api.networks import NODES
-from swarmd.api.settings import spec_defaults
-from swarmd.api.settings.spec_defaults import Source
 from swarmd.cli.doctor.stacks import describe
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.stack import build_stack
+from swarmd.rules.settings import spec_defaults
+from swarmd.rules.settings.spec_defaults import Source
 from tests.support.objects.compose import make_context, project
 
 SERVER = {"user": "alice", "schedule_timezone": "Asia/Tokyo"}

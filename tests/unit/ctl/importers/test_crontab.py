@@ -8,8 +8,8 @@ import socket
 import pytest
 
 from swarmd import api
-from swarmd.api import defaults
-from swarmd.api.settings import options
+from swarmd.rules import defaults
+from swarmd.rules.settings import options
 
 needs_root = pytest.mark.skipif(os.getuid() != 0, reason="requires root")
 

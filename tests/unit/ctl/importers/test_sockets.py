@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from swarmd.api.settings import options
+from swarmd.rules.settings import options
 from tests.support.objects.conversion import LIB, START
 from workers.manager.control import socket_checks
 

@@ -6,9 +6,9 @@ import resource
 import pytest
 
 from swarmd import api
-from swarmd.api import defaults
-from swarmd.api.lifecycle import stopping
-from swarmd.api.settings import options
+from swarmd.rules import defaults
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.settings import options
 from tests.support.objects.conversion import WEB
 
 EXPECTED_FILE = """\

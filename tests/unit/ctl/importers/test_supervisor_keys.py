@@ -3,9 +3,9 @@
 import pytest
 
 from swarmd import api
-from swarmd.api.lifecycle import health_checks
-from swarmd.api.settings import options
 from swarmd.ctl.importers import supervisor_keys
+from swarmd.rules.lifecycle import health_checks
+from swarmd.rules.settings import options
 from tests.support.objects.conversion import WEB
 from tests.support.paths import ROOT
 from workers.manager.control.access import fields, rules

@@ -8,9 +8,9 @@ import subprocess
 import pytest
 
 from swarmd import api
-from swarmd.api.runtime import capabilities
-from swarmd.api.settings import options
 from swarmd.ctl.importers import systemd_calendar, systemd_syntax
+from swarmd.rules.runtime import capabilities
+from swarmd.rules.settings import options
 from tests.fuzz import unit_files
 from tests.fuzz.run import mutations
 from tests.support.objects.conversion import ETC, LIB, START

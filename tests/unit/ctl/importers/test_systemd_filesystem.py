@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from swarmd.api.settings import options
+from swarmd.rules.settings import options
 
 HOMES = "-/home,-/root,-/run/user"
 

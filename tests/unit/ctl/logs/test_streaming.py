@@ -7,9 +7,9 @@ import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd import api
-from swarmd.api.runtime import task_logs
 from swarmd.ctl.logs.printers import TextPrinter
 from swarmd.ctl.logs.streaming import subscription_options
+from swarmd.rules.runtime import task_logs
 
 FLAGS = {"follow": False, "tail": "all", "since": None, "until": None, "streams": ()}
 NOW = 1_700_000_000.0

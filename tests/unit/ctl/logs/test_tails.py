@@ -1,8 +1,8 @@
 """The last lines of each replica."""
 
 from swarmd import api
-from swarmd.api.runtime.task_logs import SLOT_ATTRIBUTE
 from swarmd.ctl.logs.tails import ReplicaTails
+from swarmd.rules.runtime.task_logs import SLOT_ATTRIBUTE
 
 
 def message(task_id, data, removed_slot=None):

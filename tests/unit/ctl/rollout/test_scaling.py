@@ -3,8 +3,8 @@
 import pytest
 
 from swarmd import api
-from swarmd.api.releases.reports import describe_pause
-from swarmd.api.releases.verdicts import Verdict, evaluate, without_slots
+from swarmd.rules.releases.reports import describe_pause
+from swarmd.rules.releases.verdicts import Verdict, evaluate, without_slots
 
 
 def paused(replicas, state="PAUSED"):

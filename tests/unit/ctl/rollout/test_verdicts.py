@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from swarmd import api
 from swarmd.api import services
-from swarmd.api.releases.verdicts import Verdict, evaluate
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.releases.verdicts import Verdict, evaluate
 from workers.manager.orchestrators.replica_restarts import restart_policy
 
 State = api.TaskState

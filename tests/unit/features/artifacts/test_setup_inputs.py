@@ -3,9 +3,9 @@
 import pytest
 
 from swarmd import api
-from swarmd.api.releases import artifacts
-from swarmd.api.settings import options, service_warnings
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.releases import artifacts
+from swarmd.rules.settings import options, service_warnings
 from tests.support.objects.compose import service
 
 

@@ -3,11 +3,11 @@
 import pytest
 
 from swarmd import api
-from swarmd.api.labels import STACK
-from swarmd.api.releases import artifact_sources, artifacts
-from swarmd.api.runtime import host_tasks
-from swarmd.api.settings import options
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.labels import STACK
+from swarmd.rules.releases import artifact_sources, artifacts
+from swarmd.rules.runtime import host_tasks
+from swarmd.rules.settings import options
 from tests.support.objects.compose import service, service_error
 
 PIN = f"@sha256:{'a' * 64}"

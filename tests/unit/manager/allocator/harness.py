@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 from random import Random
 
 from swarmd import api
-from swarmd.api.settings import kinds
+from swarmd.rules.settings import kinds
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.objects import builders, store_helpers

@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from swarmd.api.networking import network_addresses
+from swarmd.rules.networking import network_addresses
 from swarmd.store import Store
 from tests.fakes.clock import FakeClock
 from tests.support.objects import builders, store_helpers

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api.lifecycle import stopping
+from swarmd.rules.lifecycle import stopping
 from tests.support.objects import builders, store_helpers
 from tests.unit.manager.allocator.harness import network, running, service_on, settle, swarmd_node
 from workers.agent.networks.overlay import host_description

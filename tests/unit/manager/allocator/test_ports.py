@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from swarmd.api.networking.listening import DOMAIN_PORT_NAME
+from swarmd.rules.networking.listening import DOMAIN_PORT_NAME
 from workers.manager.allocator.ports import (
     DYNAMIC_PORTS,
     PortPool,

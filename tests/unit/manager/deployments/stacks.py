@@ -4,12 +4,12 @@ import asyncio
 from random import Random
 
 from swarmd import api
-from swarmd.api import labels
 from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import StackRevision
-from swarmd.api.releases import deployments
 from swarmd.common import ids
+from swarmd.rules import labels
+from swarmd.rules.releases import deployments
 from tests.unit.manager.common.history.releases import Releases, client, spec, version_of
 from tests.unit.manager.control_plane import Condition, State
 from workers.manager.deployments.runner import DeploymentRunner

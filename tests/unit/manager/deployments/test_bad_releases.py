@@ -6,8 +6,8 @@ from swarmd import api
 from swarmd.api import services
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RestoreServiceRequest
-from swarmd.api.releases import rollbacks
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules.releases import rollbacks
 from tests.unit.manager.common.history.releases import client
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration

@@ -3,10 +3,11 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import labels, tasks
-from swarmd.api.lifecycle import stopping
+from swarmd.api import tasks
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.api.releases import _builds
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.releases import _builds
 from swarmd.store import by
 from tests.unit.manager.common.history.releases import spec
 from tests.unit.manager.deployments.stacks import member, migration

@@ -4,9 +4,9 @@ import pytest
 
 from swarmd import api
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.api.runtime import secret_env
-from swarmd.api.settings import kinds
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.runtime import secret_env
+from swarmd.rules.settings import kinds
 from tests.unit.manager.common.history.releases import client
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, with_secret

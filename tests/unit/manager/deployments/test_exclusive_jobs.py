@@ -3,10 +3,11 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import labels, tasks
-from swarmd.api.lifecycle import node_loss, switching
+from swarmd.api import tasks
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.node_loss_pb2 import RenewLeasesRequest
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import node_loss, switching
 from tests.unit.manager.control_plane import Condition, State
 from tests.unit.manager.deployments.stacks import migration, release, report
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from swarmd.api import labels
-from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import stopping
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member
 

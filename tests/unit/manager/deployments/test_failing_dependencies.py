@@ -2,8 +2,8 @@
 
 import pytest
 
-from swarmd.api import labels
 from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.rules import labels
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member
 

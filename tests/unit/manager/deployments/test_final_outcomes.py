@@ -2,10 +2,11 @@
 
 import pytest
 
-from swarmd.api import labels, services
-from swarmd.api.lifecycle import stopping
+from swarmd.api import services
 from swarmd.api.protos.deployments_pb2 import Deployment, RejectDeploymentRequest
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import stopping
 from tests.unit.manager.common.history.releases import client, version_of
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import AFTER_MIGRATION, member, migration, release

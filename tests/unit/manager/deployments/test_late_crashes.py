@@ -2,9 +2,10 @@
 
 import pytest
 
-from swarmd.api import labels, nodes, services, tasks
+from swarmd.api import nodes, services, tasks
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.api.releases import rollbacks
+from swarmd.rules import labels
+from swarmd.rules.releases import rollbacks
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration, report
 

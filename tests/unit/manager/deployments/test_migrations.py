@@ -2,10 +2,10 @@
 
 import pytest
 
-from swarmd.api import labels
-from swarmd.api.lifecycle import stopping, switching
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import stopping, switching
 from tests.unit.manager.common.history.releases import client
 from tests.unit.manager.deployments.stacks import (
     AFTER_MIGRATION,

@@ -3,13 +3,14 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import labels, tasks
-from swarmd.api.jobs import runs
+from swarmd.api import tasks
 from swarmd.api.protos.deployments_pb2 import (
     Deployment,
     ListDeploymentsRequest,
 )
 from swarmd.errors import FailedPreconditionError, NotFoundError
+from swarmd.rules import labels
+from swarmd.rules.jobs import runs
 from swarmd.store import by
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration, release

@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.api.releases import deployments
+from swarmd.rules.releases import deployments
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member
 

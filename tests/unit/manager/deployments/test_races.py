@@ -6,8 +6,8 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api.lifecycle import stopping, switching
 from swarmd.api.protos.deployments_pb2 import CancelDeploymentRequest, Deployment
+from swarmd.rules.lifecycle import stopping, switching
 from tests.unit.manager.common.history.releases import client
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import (

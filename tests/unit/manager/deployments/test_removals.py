@@ -3,9 +3,9 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import labels
-from swarmd.api.lifecycle import switching
 from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import switching
 from tests.unit.manager.common.history.releases import client, spec
 from tests.unit.manager.deployments.stacks import member, with_secret
 

@@ -4,10 +4,10 @@ from random import Random
 
 import pytest
 
-from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import ListStackRevisionsRequest
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules.lifecycle import stopping
 from tests.unit.manager.common.history.releases import client, spec
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, release, with_secret

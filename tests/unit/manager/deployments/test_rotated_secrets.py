@@ -5,11 +5,11 @@ import hashlib
 import pytest
 
 from swarmd import api
-from swarmd.api import labels
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import GetSecretMatchRequest
-from swarmd.api.releases import reports, revisions
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules import labels
+from swarmd.rules.releases import reports, revisions
 from swarmd.store.redaction import redact
 from tests.unit.manager.common.history.releases import client
 from tests.unit.manager.control_plane import State

@@ -3,12 +3,13 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import conditions, labels, services
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import switching
+from swarmd.api import conditions, services
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
-from swarmd.api.releases import rollbacks
-from swarmd.api.replicas.summary import Summary
+from swarmd.rules import labels
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import switching
+from swarmd.rules.releases import rollbacks
+from swarmd.rules.replicas.summary import Summary
 from tests.unit.manager.common.history.releases import version_of
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration, release, report

@@ -5,11 +5,11 @@ from types import SimpleNamespace
 import pytest
 
 from swarmd import api
-from swarmd.api import labels
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc import rollbacks
+from swarmd.rules import labels
 from tests.unit.manager.common.history.releases import client, spec
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration, report, with_secret

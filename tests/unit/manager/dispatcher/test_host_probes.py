@@ -7,7 +7,7 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.node_loss_pb2 import FollowProbesRequest, ReportProbesRequest
-from swarmd.api.settings import kinds
+from swarmd.rules.settings import kinds
 from swarmd.security.identity import WORKER, Caller
 from swarmd.store import Store
 from swarmd.system.network.ping import Pinger

@@ -7,7 +7,7 @@ from google.protobuf import json_format
 
 from swarmd import api
 from swarmd.api import networks, nodes
-from swarmd.api.networking import listening
+from swarmd.rules.networking import listening
 from tests.support.faults.corruption import corrupt
 from tests.support.objects import builders
 from tests.unit.manager.dispatcher.agents import RUNNING, Cluster, assigned

@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from swarmd import api
-from swarmd.api.scheduling import vitals
-from swarmd.api.scheduling.vitals import Vitals
 from swarmd.errors import InvalidArgumentError, PermissionDeniedError
+from swarmd.rules.scheduling import vitals
+from swarmd.rules.scheduling.vitals import Vitals
 from swarmd.store import Store
 from swarmd.store.transaction import MAX_BYTES
 from tests.fakes.clock import FakeClock

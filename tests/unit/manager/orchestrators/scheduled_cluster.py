@@ -7,7 +7,7 @@ from random import Random
 from swarmd import api
 from swarmd.api import nodes, tasks, times
 from swarmd.api.protos.maintenance_pb2 import ReplaceTasksRequest
-from swarmd.api.settings import kinds
+from swarmd.rules.settings import kinds
 from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from tests.unit.manager.scheduler.cluster import node

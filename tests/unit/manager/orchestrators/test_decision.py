@@ -8,8 +8,8 @@ import pytest
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.conditions import NodeCondition
-from swarmd.api.lifecycle import memory_restarts
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.lifecycle import memory_restarts
 from tests.support.objects import builders
 from workers.manager.common.placement.causes import Cause
 from workers.manager.orchestrators import new_task

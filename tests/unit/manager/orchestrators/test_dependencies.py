@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from swarmd.api.settings import options
+from swarmd.rules.settings import options
 from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 

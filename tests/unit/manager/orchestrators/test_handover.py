@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.runtime import confinement
+from swarmd.rules.runtime import confinement
 from swarmd.store import Created, Select
 from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import State

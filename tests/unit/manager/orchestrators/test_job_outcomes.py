@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import tasks, times
-from swarmd.api.jobs import runs
+from swarmd.rules.jobs import runs
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import job, policy, service, version
 

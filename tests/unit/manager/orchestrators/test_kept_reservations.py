@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.scheduling import resources
+from swarmd.rules.scheduling import resources
 from tests.support.objects import store_helpers
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import job, policy, service, version

@@ -7,11 +7,11 @@ import pytest
 from swarmd import api
 from swarmd.api import nodes, tasks
 from swarmd.api.conditions import NodeCondition
-from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.explain_pb2 import ExplainServiceRequest
 from swarmd.api.protos.maintenance_pb2 import PlanRequest, RebalanceRequest, TaskChange
-from swarmd.api.replicas.summary import Summary
-from swarmd.api.scheduling import node_problems
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.replicas.summary import Summary
+from swarmd.rules.scheduling import node_problems
 from swarmd.store import by
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import config, policy, service, version

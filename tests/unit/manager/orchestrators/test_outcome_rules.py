@@ -6,8 +6,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.lifecycle import task_restarts
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.lifecycle import task_restarts
 from tests.support.objects import builders
 from workers.manager.orchestrators import job_plan
 from workers.manager.orchestrators.replica_restarts import restart_policy

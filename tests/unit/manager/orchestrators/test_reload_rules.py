@@ -4,7 +4,7 @@ import pytest
 
 from swarmd.api import times
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.lifecycle import reloads
+from swarmd.rules.lifecycle import reloads
 from tests.unit.manager.orchestrators.cluster import State
 from tests.unit.manager.orchestrators.scheduled_cluster import Update, config, service
 

@@ -5,8 +5,8 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.lifecycle import memory_restarts, reloads
-from swarmd.api.settings import kinds
+from swarmd.rules.lifecycle import memory_restarts, reloads
+from swarmd.rules.settings import kinds
 from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from tests.unit.manager.orchestrators.updates import config, fails, image, service

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from swarmd import api
 from swarmd.api import tasks, times
-from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.rules.lifecycle import breakers
 from tests.support.objects import builders
 from workers.manager.orchestrators.replica_restarts import breaker_rules
 from workers.manager.orchestrators.replica_restarts.breaker_rules import (

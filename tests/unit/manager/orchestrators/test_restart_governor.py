@@ -6,8 +6,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import services, times
-from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.governor_pb2 import ListBreakersRequest, ResumeServiceRequest
+from swarmd.rules.lifecycle import breakers
 from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State, keep_running
 from workers.manager.orchestrators import manual_starts

@@ -4,8 +4,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.jobs import runs
-from swarmd.api.replicas.summary import Summary
+from swarmd.rules.jobs import runs
+from swarmd.rules.replicas.summary import Summary
 from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from workers.manager.common.facts import facts_of

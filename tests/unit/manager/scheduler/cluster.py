@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from swarmd import api
-from swarmd.api.settings import kinds
+from swarmd.rules.settings import kinds
 from tests.support.objects import builders
 from workers.manager.scheduler.node_set import NodeSet
 from workers.manager.scheduler.placement import Placement

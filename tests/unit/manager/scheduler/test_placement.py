@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from swarmd.api.scheduling.resources import discrete, named
+from swarmd.rules.scheduling.resources import discrete, named
 from tests.unit.manager.scheduler.cluster import counts, node, node_set, reserving, tasks
 from workers.manager.scheduler.node_info import FAILURE_WINDOW_SECONDS, MAX_FAILURES, group_key
 from workers.manager.scheduler.placement import place, place_on_node

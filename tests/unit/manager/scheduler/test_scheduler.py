@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api.labels import STACK, STARTED_BY
-from swarmd.api.scheduling.resources import discrete, named
+from swarmd.rules.labels import STACK, STARTED_BY
+from swarmd.rules.scheduling.resources import discrete, named
 from swarmd.store import MemoryBackend, Select, Store, Updated, WriteTx
 from tests.fakes.clock import FakeClock
 from tests.support.objects import builders

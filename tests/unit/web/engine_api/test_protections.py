@@ -3,9 +3,9 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import labels
-from swarmd.api.settings import spec_defaults
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules import labels
+from swarmd.rules.settings import spec_defaults
 from workers.web.engine_api import protections
 
 KEPT = spec_defaults.new_kept(

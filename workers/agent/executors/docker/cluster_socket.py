@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api.settings import options
 from swarmd.common.logs import fields, get_logger
 from swarmd.config import ENGINE_API_SOCKET, NodeConfig
+from swarmd.rules.settings import options
 from workers.agent.executors.docker import socket_relay
 from workers.agent.executors.docker.files import TaskFiles
 from workers.agent.executors.errors import TemporaryError

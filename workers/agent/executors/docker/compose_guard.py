@@ -4,7 +4,7 @@ A database's lock file does not protect it, because each container has its own p
 """
 
 from swarmd import api
-from swarmd.api import labels, volumes
+from swarmd.rules import labels, volumes
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.errors import RejectedError
 

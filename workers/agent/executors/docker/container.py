@@ -11,10 +11,11 @@ from typing import Any, Final
 from docker.utils import parse_repository_tag
 
 from swarmd import api
-from swarmd.api import defaults, networks, tasks, times
+from swarmd.api import networks, tasks, times
 from swarmd.api.enums import enum_name
-from swarmd.api.lifecycle import health_checks
-from swarmd.api.scheduling import resources
+from swarmd.rules import defaults
+from swarmd.rules.lifecycle import health_checks
+from swarmd.rules.scheduling import resources
 from swarmd.state import engine_bridges
 from swarmd.state.engine_bridges import container_mac
 from workers.agent.executors import AttachedNetwork, MountedVolume

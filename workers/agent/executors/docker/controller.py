@@ -10,12 +10,13 @@ from typing import Any, Final
 from docker import APIClient
 
 from swarmd import api
-from swarmd.api import defaults, tasks
+from swarmd.api import tasks
 from swarmd.api.conditions import StopReason
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import Watched, first_of, time_limit
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules import defaults
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import Dependencies

@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api.protos.exec_pb2 import ExecOutput, ExecRequest
-from swarmd.api.runtime import exec_requests
 from swarmd.common.concurrency import time_limit
+from swarmd.rules.runtime import exec_requests
 from swarmd.system import libc
 from swarmd.system.files import archives
 from workers.agent.executors.docker.engine import Engine

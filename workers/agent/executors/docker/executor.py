@@ -10,15 +10,15 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from swarmd import api
-from swarmd.api.runtime import anonymous_volumes
-from swarmd.api.scheduling.engines import EngineKind, engine_of
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import time_limit
 from swarmd.common.logs import fields, get_logger
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError
 from swarmd.features import docker_objects
+from swarmd.rules.runtime import anonymous_volumes
+from swarmd.rules.scheduling.engines import EngineKind, engine_of
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs

@@ -14,7 +14,7 @@ from pathlib import Path, PurePosixPath
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api.runtime import secret_env
+from swarmd.rules.runtime import secret_env
 from swarmd.system.files.memory_directory import MemoryDirectory, NoTmpfsError
 from swarmd.system.trees import remove_tree
 from workers.agent.executors.docker import mounts

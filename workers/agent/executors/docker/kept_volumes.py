@@ -18,13 +18,13 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.runtime import anonymous_volumes
-from swarmd.api.runtime.anonymous_volumes import SERVICE_LABEL, is_generated
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import time_limit
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
+from swarmd.rules.runtime import anonymous_volumes
+from swarmd.rules.runtime.anonymous_volumes import SERVICE_LABEL, is_generated
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from workers.agent.executors.docker.container import OWNER_LABEL, TASK_ID_LABEL
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import ConflictError

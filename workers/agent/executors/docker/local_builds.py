@@ -11,12 +11,12 @@ from functools import partial
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api.releases import _builds
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
 from swarmd.features import docker_objects
+from swarmd.rules.releases import _builds
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from workers.agent.executors.docker.container import BUILD_LABEL, OWNER_LABEL
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import ConflictError

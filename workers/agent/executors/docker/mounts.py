@@ -8,7 +8,7 @@ from google.protobuf.message import Message
 
 from swarmd import api
 from swarmd.api.enums import enum_name
-from swarmd.api.runtime.host_mounts import parse_tmpfs_options
+from swarmd.rules.runtime.host_mounts import parse_tmpfs_options
 from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import RejectedError
 

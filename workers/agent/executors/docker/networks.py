@@ -15,8 +15,8 @@ from docker import APIClient
 from docker.types import IPAMConfig, IPAMPool
 
 from swarmd import api
-from swarmd.api.scheduling import pairs
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.scheduling import pairs
 from swarmd.state import engine_bridges
 from swarmd.state.engine_bridges import container_mac
 from swarmd.system.commands import CommandError, parse_json, run

@@ -7,8 +7,9 @@ import enum
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, tasks
-from swarmd.api.lifecycle import node_loss
+from swarmd.api import tasks
+from swarmd.rules import defaults
+from swarmd.rules.lifecycle import node_loss
 
 UNSTARTED_SECONDS: Final = 5.0
 UNCERTAIN_SECONDS: Final = 10.0

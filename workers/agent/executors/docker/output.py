@@ -12,7 +12,7 @@ from typing import Any, Final
 from urllib.parse import unquote_plus
 
 from swarmd import api
-from swarmd.api.runtime import task_logs
+from swarmd.rules.runtime import task_logs
 from workers.agent.executors.docker import timestamps
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.errors import ExecutorError

@@ -6,8 +6,8 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common import ids
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.state import mirror
 from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import StateDir, make_directory, remove_file

@@ -10,9 +10,9 @@ from pathlib import Path
 
 from swarmd import api
 from swarmd.api import nodes
-from swarmd.api.scheduling import pairs
 from swarmd.common.logs import fields, get_logger
 from swarmd.config import NodeConfig
+from swarmd.rules.scheduling import pairs
 from workers.agent.executors.docker import cluster_socket
 
 log = get_logger(__name__)

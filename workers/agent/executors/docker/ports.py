@@ -4,9 +4,10 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels, networks
+from swarmd.api import networks
 from swarmd.api.enums import enum_name
-from swarmd.api.networking import listening
+from swarmd.rules import labels
+from swarmd.rules.networking import listening
 from workers.agent.executors.errors import RejectedError
 
 _HOST: Final = api.PortConfig.PublishMode.HOST

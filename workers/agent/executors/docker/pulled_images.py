@@ -16,11 +16,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api.runtime.images import identifier, is_pinned
-from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.api.images import identifier, is_pinned
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import StateDir
 from workers.agent.artifacts.managers import Managers

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api.lifecycle import health_checks
-from swarmd.api.runtime import secret_env
+from swarmd.rules.lifecycle import health_checks
+from swarmd.rules.runtime import secret_env
 from workers.agent.executors.errors import RejectedError
 
 _Version = tuple[int, ...]

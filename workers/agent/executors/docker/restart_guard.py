@@ -9,9 +9,9 @@ from operator import methodcaller
 from pathlib import Path
 from typing import Final
 
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.state.mirror_writer import MirroredFile
 from workers.agent.executors.docker.container import TASK_ID_LABEL
 from workers.agent.executors.docker.engine import Engine

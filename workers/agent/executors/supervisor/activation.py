@@ -7,8 +7,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from swarmd.api.networking.sockets import UnixAddress
-from swarmd.api.settings.options import ServiceOptions
+from swarmd.rules.networking.sockets import UnixAddress
+from swarmd.rules.settings.options import ServiceOptions
 from swarmd.state.unit_view import UnitView
 from swarmd.system.files import log_paths, trusted_paths
 from swarmd.system.sandbox.mount_plan import socket_rule

@@ -6,9 +6,9 @@ import json
 from dataclasses import replace
 from typing import Any
 
-from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.common.concurrency import OwnedTasks
 from swarmd.launcher import python_command
+from swarmd.rules.runtime.host_tasks import DEFAULT_PATH
 from swarmd.system.processes.shortages import is_shortage
 from swarmd.system.sandbox.mount_plan import enclosing
 from workers.agent.executors.errors import TemporaryError

@@ -18,13 +18,13 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import conditions, tasks, times
 from swarmd.api.conditions import StopReason, TaskCondition
-from swarmd.api.lifecycle import node_loss, reloads
 from swarmd.api.protos.exec_pb2 import ExecRequest
-from swarmd.api.replicas import traits
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import background, time_limit
+from swarmd.rules.lifecycle import node_loss, reloads
+from swarmd.rules.replicas import traits
+from swarmd.rules.settings import options
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import health
 from workers.agent.executors.errors import (

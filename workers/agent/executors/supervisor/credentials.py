@@ -23,8 +23,8 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.api.runtime import secret_env
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.runtime import secret_env
 from swarmd.system.files import trusted_paths
 from swarmd.system.files.memory_directory import MemoryDirectory, NoTmpfsError
 from swarmd.system.trees import remove_tree

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from swarmd import api
-from swarmd.api.settings.options import ServiceOptions
+from swarmd.rules.settings.options import ServiceOptions
 from swarmd.system.files import trusted_paths
 from swarmd.system.sandbox import mount_plan
 from swarmd.system.sandbox.mount_plan import RuleKind

@@ -1,4 +1,4 @@
-"""Give a replica's directories to one task at a time. See `swarmd.api.replicas.traits`.
+"""Give a replica's directories to one task at a time. See `swarmd.rules.replicas.traits`.
 
 A program holds the lock from its start until supervisord reports that all of its processes have
 exited. Unlike a file lock, this outlasts the agent.
@@ -10,8 +10,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.replicas import overlap, traits
 from swarmd.common.concurrency import time_limit
+from swarmd.rules.replicas import overlap, traits
 from workers.agent.executors.errors import GoneError, InProgressError
 from workers.agent.executors.supervisor import program
 from workers.agent.executors.supervisor.link import Link

@@ -15,11 +15,11 @@ from dataclasses import replace
 from typing import Final
 
 from swarmd.api.protos.exec_pb2 import ExecOutput, ExecRequest
-from swarmd.api.runtime import exec_requests
-from swarmd.api.runtime.host_tasks import DEFAULT_PATH
 from swarmd.common.concurrency import OwnedTasks
 from swarmd.errors import FailedPreconditionError, UnavailableError
 from swarmd.launcher import python_command
+from swarmd.rules.runtime import exec_requests
+from swarmd.rules.runtime.host_tasks import DEFAULT_PATH
 from swarmd.system import libc
 from swarmd.system.sandbox import namespaces
 from swarmd.system.sandbox.mount_plan import RuleKind

@@ -11,11 +11,11 @@ from typing import Final
 
 import swarmd
 from swarmd import api
-from swarmd.api.scheduling.node_problems import PENDING_RESTART, ProblemKind
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import time_limit
 from swarmd.common.logs import fields, get_logger
 from swarmd.config import NodeConfig
+from swarmd.rules.scheduling.node_problems import PENDING_RESTART, ProblemKind
 from swarmd.state import supervisords
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.dynamic_ports import DynamicPorts

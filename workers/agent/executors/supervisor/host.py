@@ -5,10 +5,10 @@ from functools import partial
 from random import Random
 
 from swarmd import api
-from swarmd.api.runtime.host_tasks import DEFAULT_PATH
-from swarmd.api.settings.options import ServiceOptions
 from swarmd.common.clock import Clock
 from swarmd.config import NodeConfig
+from swarmd.rules.runtime.host_tasks import DEFAULT_PATH
+from swarmd.rules.settings.options import ServiceOptions
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.common.problems import Problems

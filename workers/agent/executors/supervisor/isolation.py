@@ -6,10 +6,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from swarmd import api
-from swarmd.api import labels, networks
-from swarmd.api.networking.endpoints import is_managed
-from swarmd.api.networking.private_networks import shares_host_network
-from swarmd.api.settings import options, spec_defaults
+from swarmd.api import networks
+from swarmd.rules import labels
+from swarmd.rules.networking.endpoints import is_managed
+from swarmd.rules.networking.private_networks import shares_host_network
+from swarmd.rules.settings import options, spec_defaults
 from workers.agent.executors.supervisor import cgroup
 
 

@@ -8,9 +8,9 @@ from dataclasses import replace
 from typing import Final
 
 from swarmd import api
-from swarmd.api import supervisor_programs
-from swarmd.api.runtime import host_tasks, log_drivers
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules import supervisor_programs
+from swarmd.rules.runtime import host_tasks, log_drivers
 from swarmd.state.unit_view import UnitView
 from swarmd.system.files import log_paths
 from swarmd.system.files.file_access import User

@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.api.runtime import capabilities, env_files
-from swarmd.api.runtime.capabilities import Capabilities
-from swarmd.api.settings.options import ServiceOptions
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.runtime import capabilities, env_files
+from swarmd.rules.runtime.capabilities import Capabilities
+from swarmd.rules.settings.options import ServiceOptions
 from swarmd.system.files.flushing import flush_user_files
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.path_calls import accessing

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from swarmd import api
-from swarmd.api.runtime import task_logs
 from swarmd.common.clock import Clock
+from swarmd.rules.runtime import task_logs
 from workers.agent.executors.supervisor import log_files
 from workers.agent.executors.supervisor.line_times import IndexReader
 from workers.agent.executors.supervisor.log_files import Span

@@ -14,12 +14,13 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.api import supervisor_programs, tasks
+from swarmd.api import tasks
 from swarmd.api.protos.exec_pb2 import ExecRequest
-from swarmd.api.runtime import confinement
-from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.api.settings import options
 from swarmd.common.clock import Clock
+from swarmd.rules import supervisor_programs
+from swarmd.rules.runtime import confinement
+from swarmd.rules.scheduling.node_problems import ProblemKind
+from swarmd.rules.settings import options
 from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.state.task_dirs import TaskDirs

@@ -8,13 +8,14 @@ from pathlib import Path
 from typing import Final, ParamSpec, TypeVar
 
 from swarmd import api
-from swarmd.api import defaults, networks
-from swarmd.api.runtime import host_tasks
-from swarmd.api.runtime.host_tasks import DEFAULT_PATH
-from swarmd.api.scheduling import resources
-from swarmd.api.scheduling.engines import EngineKind, engine_of
-from swarmd.api.settings import options
+from swarmd.api import networks
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules import defaults
+from swarmd.rules.runtime import host_tasks
+from swarmd.rules.runtime.host_tasks import DEFAULT_PATH
+from swarmd.rules.scheduling import resources
+from swarmd.rules.scheduling.engines import EngineKind, engine_of
+from swarmd.rules.settings import options
 from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor import directories, sandbox

@@ -10,8 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.clock import Clock
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.system.sandbox import mounts
 from swarmd.system.sandbox.mount_plan import MountError, PathRule, RuleKind
 from workers.agent.executors.errors import ExecutorError

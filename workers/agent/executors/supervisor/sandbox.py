@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.api.releases import artifacts
-from swarmd.api.runtime import capabilities, host_mounts
-from swarmd.api.settings.options import ServiceOptions, of_task
+from swarmd.rules.releases import artifacts
+from swarmd.rules.runtime import capabilities, host_mounts
+from swarmd.rules.settings.options import ServiceOptions, of_task
 from swarmd.system.sandbox import path_rules
 from swarmd.system.sandbox.mount_plan import PathRule, RuleKind, is_inside
 from swarmd.system.sandbox.path_rules import normalize, optional

@@ -6,10 +6,10 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.api.runtime import confinement
-from swarmd.api.runtime.confinement import Level
 from swarmd.common.clock import Clock
 from swarmd.config import NodeConfig
+from swarmd.rules.runtime import confinement
+from swarmd.rules.runtime.confinement import Level
 from swarmd.state.artifact_dirs import ArtifactDirs, make_traversable
 from swarmd.state.state_dir import StateDir
 from swarmd.system.sandbox import sandbox_support

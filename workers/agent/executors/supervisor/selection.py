@@ -17,8 +17,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir
 from workers.agent.common.problems import Problems

@@ -9,8 +9,8 @@ import asyncio
 import sys
 from pathlib import Path
 
-from swarmd.api import supervisor_programs
 from swarmd.errors import SwarmError
+from swarmd.rules import supervisor_programs
 from swarmd.state.stack_gates import Gate
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_file import read_tasks

@@ -12,7 +12,7 @@ from typing import Any, Final
 import psutil
 
 from swarmd import api
-from swarmd.api.replicas import overlap, traits
+from swarmd.rules.replicas import overlap, traits
 from workers.agent.executors.supervisor.isolation import is_isolated
 
 WAIT_SECONDS: Final = 1.0

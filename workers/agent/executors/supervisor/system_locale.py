@@ -8,8 +8,8 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
-from swarmd.api.runtime import env_files
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.runtime import env_files
 
 _FILES: Final = (Path("/etc/locale.conf"), Path("/etc/default/locale"))
 _VARIABLE: Final = re.compile("LANG|LANGUAGE|LC_[A-Z]+")

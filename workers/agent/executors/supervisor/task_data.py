@@ -4,10 +4,10 @@ import os
 
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.lifecycle import one_off
-from swarmd.api.runtime import data_stamps, replica_data
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.lifecycle import one_off
+from swarmd.rules.runtime import data_stamps, replica_data
+from swarmd.rules.settings import options
 from swarmd.state.artifact_dirs import ArtifactDirs, make_traversable
 from swarmd.state.state_dir import PRIVATE_DIR
 from workers.agent.data.directories import Directory, Obstacle

@@ -15,13 +15,13 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.releases import artifacts
-from swarmd.api.releases.artifact_sources import is_inner_directory
-from swarmd.api.releases.artifacts import Release
-from swarmd.api.runtime import replica_data
-from swarmd.api.settings import options
 from swarmd.common.concurrency import OwnedTasks, cancel_and_wait, time_limit, wait_any
 from swarmd.features.artifacts.limits import ArtifactError
+from swarmd.rules.releases import artifacts
+from swarmd.rules.releases.artifact_sources import is_inner_directory
+from swarmd.rules.releases.artifacts import Release
+from swarmd.rules.runtime import replica_data
+from swarmd.rules.settings import options
 from swarmd.system.processes.host_memory import available_bytes
 from workers.agent.artifacts.cache import ArtifactCache, Request
 from workers.agent.executors import Dependencies

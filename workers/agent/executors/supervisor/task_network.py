@@ -8,13 +8,13 @@ from functools import cached_property
 from typing import Final
 
 from swarmd import api
-from swarmd.api.networking import endpoints, private_networks
-from swarmd.api.runtime import host_tasks
-from swarmd.api.scheduling.node_problems import ProblemKind
-from swarmd.api.settings import options
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
+from swarmd.rules.networking import endpoints, private_networks
+from swarmd.rules.runtime import host_tasks
+from swarmd.rules.scheduling.node_problems import ProblemKind
+from swarmd.rules.settings import options
 from swarmd.state.dns_clients import DnsClient, DnsClients
 from swarmd.state.dns_scope import container_dns_client, dns_client_for
 from swarmd.state.dynamic_ports import DynamicPorts

@@ -12,9 +12,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.system.processes import host_memory
 from swarmd.system.sandbox.private_tmpfs import Finder, Space, Tmpfs
 from workers.agent.executors.errors import TemporaryError

@@ -10,10 +10,10 @@ from typing import Final, NamedTuple
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import Watched
 from swarmd.config import DEFAULT_DATA_PATH_PORT
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from workers.agent.networks.ingress.plan import Attachment
 from workers.agent.networks.view import RoutingView
 from workers.common.reconcile import report_problem

@@ -10,11 +10,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions, networks
-from swarmd.api.display.words import counted
-from swarmd.api.networking import domains
-from swarmd.api.settings import options
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import time_limit
+from swarmd.rules.display.words import counted
+from swarmd.rules.networking import domains
+from swarmd.rules.settings import options
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.routing import Routing
 

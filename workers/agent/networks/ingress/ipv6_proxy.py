@@ -12,10 +12,10 @@ import socket
 from collections.abc import Coroutine, Iterable
 from typing import Any, Final
 
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import time_limit, wait_readable
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from workers.agent.networks.ingress.plan import Plan, PortKey
 from workers.common.nftables.rules import ManagedTable
 from workers.common.nftables.tables import Chain, Elements, Table

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.networking import listening
-from swarmd.api.networking.private_networks import shares_host_network
+from swarmd.rules.networking import listening
+from swarmd.rules.networking.private_networks import shares_host_network
 from workers.agent.networks.ingress.listeners import ANY_ADDRESS, Listener
 
 

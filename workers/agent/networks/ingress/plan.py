@@ -8,9 +8,9 @@ from ipaddress import IPv4Address
 from typing import Final
 
 from swarmd import api
-from swarmd.api.networking import listening
-from swarmd.api.networking.addresses import parse as parse_address
 from swarmd.api.protos.discovery_pb2 import FoundService, FoundTask
+from swarmd.rules.networking import listening
+from swarmd.rules.networking.addresses import parse as parse_address
 from workers.agent.networks.ingress import replica_addresses
 from workers.agent.networks.view import RoutingView
 

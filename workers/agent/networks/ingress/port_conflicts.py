@@ -8,8 +8,8 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.networking import endpoints, listening
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.networking import endpoints, listening
 from swarmd.system.network.socket_owners import Owner, find_owners
 from workers.agent.executors.supervisor.isolation import is_isolated_by_choice
 from workers.agent.networks.ingress.listeners import (

@@ -9,9 +9,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.networking import endpoints
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import Watched
+from swarmd.rules.networking import endpoints
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.view import RoutingView, TaskPort
 

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Address
 from typing import Final
 
-from swarmd.api.lifecycle.health_checks import PACKET_MARK
+from swarmd.rules.lifecycle.health_checks import PACKET_MARK
 from workers.agent.networks.ingress import plan, replica_addresses
 from workers.agent.networks.ingress.listeners import ANY_ADDRESS
 from workers.agent.networks.ingress.plan import Peer, Plan, PublishedPort

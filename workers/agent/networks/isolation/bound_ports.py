@@ -10,14 +10,14 @@ from functools import partial
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels
-from swarmd.api.networking import addresses, listening
-from swarmd.api.networking.private_networks import shares_host_network
 from swarmd.api.protos.discovery_pb2 import FoundService
-from swarmd.api.runtime import host_tasks
-from swarmd.api.settings import options
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules import labels
+from swarmd.rules.networking import addresses, listening
+from swarmd.rules.networking.private_networks import shares_host_network
+from swarmd.rules.runtime import host_tasks
+from swarmd.rules.settings import options
 from workers.agent.executors.supervisor.port_allocator import PORT_RANGE
 from workers.agent.networks.isolation import processes, ruleset
 from workers.agent.networks.isolation.process_table import ProcessTable

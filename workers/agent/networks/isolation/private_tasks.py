@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Final
 
 from swarmd import api
-from swarmd.api.networking import endpoints, proxy_settings
-from swarmd.api.networking.private_networks import is_private, shares_host_network
-from swarmd.api.settings import options
+from swarmd.rules.networking import endpoints, proxy_settings
+from swarmd.rules.networking.private_networks import is_private, shares_host_network
+from swarmd.rules.settings import options
 from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS
 from workers.agent.networks.isolation import processes
 from workers.agent.networks.overlay import desired

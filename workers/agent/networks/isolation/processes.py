@@ -9,8 +9,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.networking.endpoints import is_managed
-from swarmd.api.settings import options
+from swarmd.rules.networking.endpoints import is_managed
+from swarmd.rules.settings import options
 from workers.agent.executors.supervisor.isolation import (
     attached_network_ids,
     cgroup_mount,

@@ -7,10 +7,10 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.networking.endpoints import is_managed
-from swarmd.api.networking.private_networks import shares_host_network
 from swarmd.api.protos.discovery_pb2 import FoundNode, FoundService
 from swarmd.config import DEFAULT_DATA_PATH_PORT
+from swarmd.rules.networking.endpoints import is_managed
+from swarmd.rules.networking.private_networks import shares_host_network
 from workers.agent.networks.overlay import wireguard
 
 VXLAN_IDS: Final = "com.docker.network.driver.overlay.vxlanid_list"

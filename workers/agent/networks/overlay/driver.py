@@ -15,13 +15,13 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.networking.endpoints import is_managed
-from swarmd.api.networking.private_networks import is_private, shares_host_network
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import Watched
 from swarmd.common.logs import fields, get_logger
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.errors import SwarmError
+from swarmd.rules.networking.endpoints import is_managed
+from swarmd.rules.networking.private_networks import is_private, shares_host_network
 from swarmd.state.engine_bridges import container_mac
 from workers.agent.common.problems import Problems
 from workers.agent.executors import AttachedNetwork

@@ -6,7 +6,7 @@ no command can remove. After its next restart, it refuses the bridge's name and 
 
 from typing import Final
 
-from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from workers.agent.common.problems import Problems
 
 RESTART_SECONDS: Final = 120.0

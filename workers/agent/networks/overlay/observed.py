@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface
 from typing import Any, Final
 
-from swarmd.api.networking import addresses
+from swarmd.rules.networking import addresses
 from swarmd.system.network import host_network
 
 _ALIAS_PREFIX: Final = "swarmd"

@@ -5,9 +5,9 @@ import socket
 from collections.abc import Mapping
 from typing import Final
 
-from swarmd.api.networking import addresses
 from swarmd.api.protos.discovery_pb2 import FoundNode
 from swarmd.common.concurrency import time_limit
+from swarmd.rules.networking import addresses
 
 _LOOKUP_TIMEOUT: Final = 2.0
 

@@ -7,9 +7,9 @@ returns an error to all requests, because that file may restrict access.
 import copy
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 
-from swarmd.api.networking.proxy_settings import HTTP_BLOCK
 from swarmd.api.protos.proxy_pb2 import Site, SiteTable
 from swarmd.errors import SwarmError
+from swarmd.rules.networking.proxy_settings import HTTP_BLOCK
 
 Test = Callable[[SiteTable], Awaitable[str]]
 """Returns why nginx refuses a table, or ""."""

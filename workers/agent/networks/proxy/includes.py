@@ -14,7 +14,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from swarmd.api.networking.proxy_settings import HTTP_BLOCK
 from swarmd.api.protos.proxy_pb2 import SiteTable
 from swarmd.features import nginx_directives
 from swarmd.features.nginx_directives import (
@@ -24,6 +23,7 @@ from swarmd.features.nginx_directives import (
     passes_to_service,
     walk,
 )
+from swarmd.rules.networking.proxy_settings import HTTP_BLOCK
 
 RETRY: Final = "proxy_next_upstream error non_idempotent;"
 """For requests to a relay, whose connection fails only if it has not sent them."""

@@ -4,12 +4,12 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from swarmd.api.networking import proxy_settings
 from swarmd.api.protos.proxy_pb2 import SiteReport, SiteTable
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import Watched, background
 from swarmd.errors import SwarmError
+from swarmd.rules.networking import proxy_settings
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.state import cache_files
 from swarmd.state.mirror_writer import MirroredFile
 from swarmd.state.state_dir import StateDir

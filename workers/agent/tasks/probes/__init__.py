@@ -11,8 +11,8 @@ from typing import Final
 
 import h11
 
-from swarmd.api.lifecycle.health_checks import Request
 from swarmd.common.concurrency import time_limit
+from swarmd.rules.lifecycle.health_checks import Request
 from swarmd.system.processes.shortages import is_shortage
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.health import Processes, Result

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing
 from typing import Final
 
-from swarmd.api.networking.sockets import Address, UnixAddress
+from swarmd.rules.networking.sockets import Address, UnixAddress
 from swarmd.system.files import trusted_paths
 from workers.agent.executors.health import Processes
 from workers.agent.tasks.probes import ownership

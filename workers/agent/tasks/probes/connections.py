@@ -15,7 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from swarmd.api.lifecycle.health_checks import PACKET_MARK
+from swarmd.rules.lifecycle.health_checks import PACKET_MARK
 from swarmd.system import libc
 from swarmd.system.sandbox import namespaces
 from workers.agent.executors.docker.processes import network_namespace

@@ -11,12 +11,13 @@ from itertools import pairwise
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, services, tasks, times
-from swarmd.api.lifecycle import stopping
+from swarmd.api import services, tasks, times
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote
-from swarmd.api.releases import _builds, canaries, revisions
-from swarmd.api.replicas.releases import has_release
 from swarmd.features import docker_objects
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.releases import _builds, canaries, revisions
+from swarmd.rules.replicas.releases import has_release
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.history import recording, records, service_history, stack_history
 

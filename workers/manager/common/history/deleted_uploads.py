@@ -7,7 +7,7 @@ the same files again adds a revision without the mark, which makes them all rest
 from collections.abc import Iterable, Iterator
 
 from swarmd.api.protos.revisions_pb2 import Revision
-from swarmd.api.releases import artifacts
+from swarmd.rules.releases import artifacts
 from swarmd.store import ReadTx, WriteTx, by
 
 

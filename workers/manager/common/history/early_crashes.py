@@ -4,7 +4,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks, times
-from swarmd.api.replicas import failures, loops
+from swarmd.rules.replicas import failures, loops
 from swarmd.store import ReadTx, by
 
 _LONG_RUN_SECONDS: Final = 15.0

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from swarmd import api
 from swarmd.api.protos.revisions_pb2 import StackHistory, StackRevision
-from swarmd.api.releases import revisions
+from swarmd.rules.releases import revisions
 from swarmd.store import ReadTx
 from workers.manager.common.history import records, service_history, stack_history
 

@@ -11,15 +11,15 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import dependencies, stopping
-from swarmd.api.lifecycle.dependencies import Condition
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackRevision
-from swarmd.api.releases import revisions
-from swarmd.api.replicas import releases
-from swarmd.api.replicas.releases import has_release
-from swarmd.api.runtime import secret_env
-from swarmd.api.settings import options
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import dependencies, stopping
+from swarmd.rules.lifecycle.dependencies import Condition
+from swarmd.rules.releases import revisions
+from swarmd.rules.replicas import releases
+from swarmd.rules.replicas.releases import has_release
+from swarmd.rules.runtime import secret_env
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.history import recording, records, service_history, stack_history
 from workers.manager.common.placement import exclusive, unfinished_updates

@@ -7,10 +7,11 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from swarmd import api
-from swarmd.api import supervisor_programs, times
-from swarmd.api.lifecycle import stopping
+from swarmd.api import times
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory, StackRevision
-from swarmd.api.releases import canaries, revisions
+from swarmd.rules import supervisor_programs
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.releases import canaries, revisions
 from swarmd.store import ReadTx, WriteTx, by
 from swarmd.store.transaction import MAX_BYTES
 from workers.manager.common.history import retention, service_history, stack_history, verdict

@@ -4,8 +4,8 @@ from typing import Final
 
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.protos.states_pb2 import ServiceRecord
-from swarmd.api.releases import revisions
-from swarmd.api.replicas import failures
+from swarmd.rules.releases import revisions
+from swarmd.rules.replicas import failures
 from swarmd.store import ReadTx, WriteTx
 
 _FORMAT: Final = 1

@@ -10,7 +10,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.protos.revisions_pb2 import Revision, StackRevision
-from swarmd.api.replicas import releases
+from swarmd.rules.replicas import releases
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common import cluster_settings
 from workers.manager.common.history import records, service_history, stack_history

@@ -10,10 +10,10 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels
 from swarmd.api.protos.revisions_pb2 import GetSecretMatchResponse, Revision, StackHistory
-from swarmd.api.releases import payload_versions
-from swarmd.api.runtime import secret_env
+from swarmd.rules import labels
+from swarmd.rules.releases import payload_versions
+from swarmd.rules.runtime import secret_env
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.history import recording, service_history, stack_history, verdict
 

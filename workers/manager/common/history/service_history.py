@@ -4,10 +4,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from swarmd import api
-from swarmd.api import supervisor_programs, tasks
+from swarmd.api import tasks
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote
-from swarmd.api.releases import revisions
-from swarmd.api.settings import options
+from swarmd.rules import supervisor_programs
+from swarmd.rules.releases import revisions
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, by
 
 _MAX_CHANGES: Final = 20

@@ -11,10 +11,11 @@ from itertools import pairwise
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, supervisor_programs, times
-from swarmd.api.jobs import runs
+from swarmd.api import times
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory, StackRevision
-from swarmd.api.releases import canaries
+from swarmd.rules import labels, supervisor_programs
+from swarmd.rules.jobs import runs
+from swarmd.rules.releases import canaries
 from swarmd.store import ReadTx
 from workers.manager.common import cluster_settings
 from workers.manager.common.history import service_history, verdict

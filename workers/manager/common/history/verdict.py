@@ -8,15 +8,16 @@ from collections.abc import Sequence
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, services, tasks
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import dependencies
+from swarmd.api import services, tasks
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import Revision
-from swarmd.api.releases import canaries, verdicts
-from swarmd.api.replicas import failures, releases
-from swarmd.api.replicas.state import State
-from swarmd.api.replicas.summary import Summary
+from swarmd.rules import defaults
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import dependencies
+from swarmd.rules.releases import canaries, verdicts
+from swarmd.rules.replicas import failures, releases
+from swarmd.rules.replicas.state import State
+from swarmd.rules.replicas.summary import Summary
 from swarmd.store import ReadTx, by
 from workers.manager.common.facts import facts_of
 from workers.manager.common.history import early_crashes, records, service_history

@@ -15,9 +15,9 @@ from typing import Final, NamedTuple
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.networking import addresses, network_addresses
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import ResourceExhaustedError
+from swarmd.rules.networking import addresses, network_addresses
 from swarmd.store import ReadTx, WriteTx, by
 
 log = get_logger(__name__)

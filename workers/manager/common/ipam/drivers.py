@@ -12,10 +12,9 @@ from collections.abc import Set as AbstractSet
 from typing import Final
 
 from swarmd import api
-from swarmd.api import networks
-from swarmd.api.networking import listening
-from swarmd.api.runtime import images
+from swarmd.api import images, networks
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.networking import listening
 from swarmd.store import ReadTx
 
 CHOICES: Final = {"nodes": networks.NODES, "engines": networks.OVERLAY}

@@ -5,9 +5,9 @@ from ipaddress import IPv4Address, IPv4Network, ip_network
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.networking import addresses
 from swarmd.config import DEFAULT_POOL
 from swarmd.rpc.sockets import split_host_port
+from swarmd.rules.networking import addresses
 from swarmd.store import ReadTx
 
 

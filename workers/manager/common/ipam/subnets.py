@@ -14,10 +14,10 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import networks, services
-from swarmd.api.lifecycle import stopping
-from swarmd.api.networking import addresses
 from swarmd.config import DEFAULT_POOL
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.networking import addresses
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.ipam import drivers, host_ranges
 from workers.manager.common.ipam.address_pool import NoAddressError

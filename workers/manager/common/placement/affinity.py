@@ -12,17 +12,18 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, nodes, services, tasks, volumes
+from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.jobs import runs
-from swarmd.api.networking.private_networks import shares_host_network
 from swarmd.api.protos.pins_pb2 import Pin
-from swarmd.api.replicas import traits
-from swarmd.api.runtime import anonymous_volumes, replica_data
-from swarmd.api.scheduling import node_problems, pairs
-from swarmd.api.scheduling.engines import engine_of
-from swarmd.api.settings import options, spec_defaults
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules import labels, volumes
+from swarmd.rules.jobs import runs
+from swarmd.rules.networking.private_networks import shares_host_network
+from swarmd.rules.replicas import traits
+from swarmd.rules.runtime import anonymous_volumes, replica_data
+from swarmd.rules.scheduling import node_problems, pairs
+from swarmd.rules.scheduling.engines import engine_of
+from swarmd.rules.settings import options, spec_defaults
 from swarmd.store import ReadTx, by
 from workers.manager.common.placement import (
     data_homes,

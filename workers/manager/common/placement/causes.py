@@ -5,9 +5,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.lifecycle import moves
-from swarmd.api.replicas.releases import has_release
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.lifecycle import moves
+from swarmd.rules.replicas.releases import has_release
 from workers.manager.common.placement.dirty import is_dirty
 
 

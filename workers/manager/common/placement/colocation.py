@@ -12,13 +12,14 @@ from functools import cached_property
 from itertools import pairwise
 
 from swarmd import api
-from swarmd.api import labels, nodes, services, tasks
+from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.lifecycle import dependencies
-from swarmd.api.replicas import traits
-from swarmd.api.scheduling import localhost
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import dependencies
+from swarmd.rules.replicas import traits
+from swarmd.rules.scheduling import localhost
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, by
 from workers.manager.common.placement import affinity, fit, hosts, local_data
 from workers.manager.common.placement.affinity import Affinity

@@ -14,10 +14,10 @@ from typing import Final
 from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.enums import enum_name
-from swarmd.api.networking import addresses
-from swarmd.api.scheduling import pairs
-from swarmd.api.scheduling.constraints import Constraint, InvalidConstraintError, parse
-from swarmd.api.scheduling.placement_keys import ENGINE_LABELS, NODE_LABELS
+from swarmd.rules.networking import addresses
+from swarmd.rules.scheduling import pairs
+from swarmd.rules.scheduling.constraints import Constraint, InvalidConstraintError, parse
+from swarmd.rules.scheduling.placement_keys import ENGINE_LABELS, NODE_LABELS
 
 __all__ = ["Constraint", "InvalidConstraintError", "label", "matches", "parse", "value"]
 

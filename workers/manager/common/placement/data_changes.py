@@ -5,13 +5,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from swarmd import api
-from swarmd.api import grants, labels, services
+from swarmd.api import images, services
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.data_pb2 import ReplicaData
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import GetPreviewResponse
-from swarmd.api.runtime import images, replica_data
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules import grants, labels
+from swarmd.rules.runtime import replica_data
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.common.placement import data_records
 

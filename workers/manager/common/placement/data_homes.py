@@ -9,9 +9,9 @@ from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.data_pb2 import DataMove, ReplicaData
-from swarmd.api.runtime import data_stamps, replica_data
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.runtime import data_stamps, replica_data
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.placement import data_records
 

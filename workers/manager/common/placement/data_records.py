@@ -4,10 +4,11 @@ import zlib
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, tasks
+from swarmd.api import tasks
 from swarmd.api.protos.data_pb2 import DataCopy, DataStamp, ReplicaData
-from swarmd.api.runtime import data_stamps, replica_data
-from swarmd.api.settings import options
+from swarmd.rules import labels
+from swarmd.rules.runtime import data_stamps, replica_data
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, WriteTx, by
 
 FORMAT: Final = 2

@@ -6,7 +6,7 @@ from functools import partial
 from swarmd import api
 from swarmd.api import nodes, tasks
 from swarmd.api.protos.data_pb2 import ReplicaData
-from swarmd.api.runtime import replica_data
+from swarmd.rules.runtime import replica_data
 from swarmd.store import ReadTx, by
 from workers.manager.common.placement import affinity, data_records, fit
 

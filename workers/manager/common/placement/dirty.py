@@ -2,7 +2,7 @@
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.replicas.releases import with_placement_of
+from swarmd.rules.replicas.releases import with_placement_of
 from workers.manager.common.placement import fit
 
 

@@ -8,12 +8,13 @@ removed.
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, labels, nodes, services, tasks
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import dependencies, node_loss
-from swarmd.api.runtime import replica_data
-from swarmd.api.settings import options
+from swarmd.api import nodes, services, tasks
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules import defaults, labels
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import dependencies, node_loss
+from swarmd.rules.runtime import replica_data
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, by
 from workers.manager.common.placement import fit
 

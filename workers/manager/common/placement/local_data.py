@@ -3,13 +3,14 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, nodes, services, tasks
-from swarmd.api.lifecycle import moves, node_loss
-from swarmd.api.replicas import traits
-from swarmd.api.scheduling import node_problems, pairs
-from swarmd.api.scheduling.engines import EngineKind, engine_of
-from swarmd.api.settings import options
+from swarmd.api import nodes, services, tasks
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import moves, node_loss
+from swarmd.rules.replicas import traits
+from swarmd.rules.scheduling import node_problems, pairs
+from swarmd.rules.scheduling.engines import EngineKind, engine_of
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, by
 from workers.manager.common.placement import fit
 

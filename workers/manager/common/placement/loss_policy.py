@@ -6,10 +6,10 @@ from typing import Final
 from swarmd import api
 from swarmd.api import nodes, services, tasks, times
 from swarmd.api.conditions import NodeCondition
-from swarmd.api.lifecycle import node_loss
-from swarmd.api.settings import options
-from swarmd.api.settings.option_types import NodeLoss
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.lifecycle import node_loss
+from swarmd.rules.settings import options
+from swarmd.rules.settings.option_types import NodeLoss
 from swarmd.store import ReadTx, get_cluster
 from workers.manager.common.placement import exclusive
 

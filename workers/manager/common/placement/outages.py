@@ -2,7 +2,7 @@
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.lifecycle import moves
+from swarmd.rules.lifecycle import moves
 from swarmd.store import ReadTx, by
 from workers.manager.common import slots
 from workers.manager.common.placement import affinity, fit

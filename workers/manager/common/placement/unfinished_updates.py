@@ -8,12 +8,13 @@ from itertools import islice
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, services, tasks
-from swarmd.api.lifecycle import stopping, task_restarts
-from swarmd.api.releases import _builds
-from swarmd.api.replicas._proof import has_worked
-from swarmd.api.replicas.summary import Summary
-from swarmd.api.settings import options
+from swarmd.api import services, tasks
+from swarmd.rules import defaults
+from swarmd.rules.lifecycle import stopping, task_restarts
+from swarmd.rules.releases import _builds
+from swarmd.rules.replicas._proof import has_worked
+from swarmd.rules.replicas.summary import Summary
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, by
 from workers.manager.common.facts import facts_of
 from workers.manager.common.placement import fit

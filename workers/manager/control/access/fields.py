@@ -13,8 +13,8 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from swarmd.api import labels
-from swarmd.api.settings import options
+from swarmd.rules import labels
+from swarmd.rules.settings import options
 from workers.manager.control.access import paths, ports, rules
 from workers.manager.control.access.permissions import check_all, check_each
 from workers.manager.control.access.scope import Scope

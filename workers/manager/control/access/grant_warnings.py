@@ -4,9 +4,9 @@ import grp
 import pwd
 from collections.abc import Iterator, Sequence
 
-from swarmd.api.grants import covers
 from swarmd.api.protos.access_pb2 import Grant
-from swarmd.api.releases.payload_versions import base_name
+from swarmd.rules.grants import covers
+from swarmd.rules.releases.payload_versions import base_name
 from swarmd.store import ReadTx
 from workers.manager.control.access import grants
 from workers.manager.control.access.permissions import describe_scope

@@ -6,10 +6,10 @@ from typing import Final
 
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from swarmd.api.grants import LIMITS_FORMAT, format_limits, role_of, set_limits
-from swarmd.api.networking import domain_names
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.grants import LIMITS_FORMAT, format_limits, role_of, set_limits
+from swarmd.rules.networking import domain_names
 from workers.manager.control.access.permissions import describe_scope, role_name
 
 _SUBJECT: Final = re.compile(r"[^\s:](?:[^:]{0,254}[^\s:])?")  # directory services allow spaces

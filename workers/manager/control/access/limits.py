@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from swarmd import api
-from swarmd.api import grants
-from swarmd.api.networking.sockets import TcpAddress
-from swarmd.api.runtime import images
-from swarmd.api.settings import options
+from swarmd.api import images
+from swarmd.rules import grants
+from swarmd.rules.networking.sockets import TcpAddress
+from swarmd.rules.settings import options
 from workers.manager.control.access.permissions import RefusedError, raise_all
 from workers.manager.control.access.scope import Scope
 

@@ -8,8 +8,8 @@ counts are ever copied from the request.
 from collections.abc import Iterator
 
 from swarmd import api
-from swarmd.api.lifecycle import stopping
-from swarmd.api.releases import spec_diff
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.releases import spec_diff
 from swarmd.store.redaction import redact
 
 

@@ -7,7 +7,7 @@ a directory that the sandbox hides, and the manager cannot inspect the nodes' di
 from collections.abc import Iterable
 from pathlib import PurePosixPath
 
-from swarmd.api.settings import options
+from swarmd.rules.settings import options
 from workers.manager.control.access.permissions import check_each
 from workers.manager.control.access.scope import Scope
 

@@ -4,10 +4,10 @@ from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 from swarmd import api
-from swarmd.api import labels
-from swarmd.api.grants import role_of, select
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.errors import PermissionDeniedError
+from swarmd.rules import labels
+from swarmd.rules.grants import role_of, select
 from swarmd.security.identity import UnixAccount
 
 Role: TypeAlias = Grant.Role.ValueType

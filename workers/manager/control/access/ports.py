@@ -5,14 +5,14 @@ from functools import partial
 from typing import Final
 
 from swarmd import api
-from swarmd.api.grants import covers
-from swarmd.api.networking import domains
-from swarmd.api.networking.sockets import TcpAddress
+from swarmd.api import images
 from swarmd.api.protos.access_pb2 import Grant
-from swarmd.api.runtime import images
-from swarmd.api.settings import options
 from swarmd.config import DEFAULT_DATA_PATH_PORT
 from swarmd.rpc.sockets import split_host_port
+from swarmd.rules.grants import covers
+from swarmd.rules.networking import domains
+from swarmd.rules.networking.sockets import TcpAddress
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx
 from workers.manager.control.access.permissions import check_all, check_each, stack_of
 from workers.manager.control.access.scope import Scope

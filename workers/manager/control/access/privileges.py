@@ -7,8 +7,9 @@ from typing import Any
 from google.protobuf.message import Message
 
 from swarmd import api
-from swarmd.api.runtime import confinement, images
-from swarmd.api.settings import options
+from swarmd.api import images
+from swarmd.rules.runtime import confinement
+from swarmd.rules.settings import options
 from workers.manager.control.access import fields, rules
 from workers.manager.control.access.permissions import RefusedError
 from workers.manager.control.access.scope import Scope

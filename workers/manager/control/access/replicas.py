@@ -6,9 +6,9 @@
 from collections.abc import Collection, Sequence
 
 from swarmd import api
-from swarmd.api import grants
-from swarmd.api.lifecycle import one_off, stopping
 from swarmd.api.protos.access_pb2 import Grant
+from swarmd.rules import grants
+from swarmd.rules.lifecycle import one_off, stopping
 from swarmd.store import ReadTx
 from workers.manager.common.placement.unfinished_updates import has_same_tasks
 from workers.manager.control.access import specs

@@ -12,19 +12,19 @@ from typing import Any, Final
 from google.protobuf.descriptor import MethodDescriptor
 
 from swarmd import api
-from swarmd.api import grants
-from swarmd.api.lifecycle import switching
-from swarmd.api.networking import domains
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.data_pb2 import DataMove, ReplicaData
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.protos.stats_pb2 import StatsRequest
-from swarmd.api.releases import payload_versions
-from swarmd.api.runtime import exec_requests, replica_data
 from swarmd.errors import NotFoundError, OutOfSequenceError
 from swarmd.rpc import task_stats
 from swarmd.rpc.node_calls import decode
+from swarmd.rules import grants
+from swarmd.rules.lifecycle import switching
+from swarmd.rules.networking import domains
+from swarmd.rules.releases import payload_versions
+from swarmd.rules.runtime import exec_requests, replica_data
 from swarmd.store import ReadTx, by
 from workers.manager.common.history import service_history, stack_history
 from workers.manager.common.placement import data_records

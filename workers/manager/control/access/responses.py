@@ -26,8 +26,8 @@ from swarmd.api.protos.proxy_pb2 import DomainStatus
 from swarmd.api.protos.revisions_pb2 import ListStackRevisionsResponse, Revision, RollbackTarget
 from swarmd.api.protos.settings_pb2 import SettingsResponse
 from swarmd.api.protos.states_pb2 import ServiceState
-from swarmd.api.runtime.task_logs import SLOT_ATTRIBUTE
-from swarmd.api.scheduling import node_problems
+from swarmd.rules.runtime.task_logs import SLOT_ATTRIBUTE
+from swarmd.rules.scheduling import node_problems
 from swarmd.store import ReadTx, by
 from swarmd.store.redaction import REDACTED, redact, redact_text
 from workers.manager.common.history import service_history

@@ -5,9 +5,9 @@ from functools import partial
 from pathlib import PurePosixPath
 
 from swarmd import api
-from swarmd.api.grants import select
 from swarmd.api.protos.access_pb2 import Grant
-from swarmd.api.replicas import traits
+from swarmd.rules.grants import select
+from swarmd.rules.replicas import traits
 from swarmd.security.identity import UnixAccount
 from swarmd.store import ReadTx
 from workers.manager.control.access import limits, ports, privileges, replicas, rules, specs

@@ -8,12 +8,13 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from swarmd import api
-from swarmd.api import labels, networks
-from swarmd.api.networking import domain_names
-from swarmd.api.networking.sockets import UnixAddress
-from swarmd.api.releases.payload_versions import base_name
-from swarmd.api.runtime import images, log_drivers, replica_data
-from swarmd.api.settings import options
+from swarmd.api import images, networks
+from swarmd.rules import labels
+from swarmd.rules.networking import domain_names
+from swarmd.rules.networking.sockets import UnixAddress
+from swarmd.rules.releases.payload_versions import base_name
+from swarmd.rules.runtime import log_drivers, replica_data
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, by
 from workers.manager.common.placement import data_records
 from workers.manager.control.access import paths, ports

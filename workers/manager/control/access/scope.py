@@ -5,11 +5,11 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from swarmd import api
-from swarmd.api.grants import WILDCARD
 from swarmd.api.protos.access_pb2 import Grant
-from swarmd.api.releases.payload_versions import base_name
-from swarmd.api.settings import options
-from swarmd.api.settings.options import InvalidOptionError, Option
+from swarmd.rules.grants import WILDCARD
+from swarmd.rules.releases.payload_versions import base_name
+from swarmd.rules.settings import options
+from swarmd.rules.settings.options import InvalidOptionError, Option
 from swarmd.store import ReadTx
 from workers.manager.common.history import retained_specs
 from workers.manager.control.access.permissions import Permissions, RefusedError, stack_of

@@ -6,12 +6,12 @@ from functools import partial
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import labels
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.exec_pb2 import ExecRequest
-from swarmd.api.releases import artifact_sources, canaries, payload_versions
-from swarmd.api.runtime import replica_data
 from swarmd.errors import InvalidArgumentError, NotFoundError
+from swarmd.rules import labels
+from swarmd.rules.releases import artifact_sources, canaries, payload_versions
+from swarmd.rules.runtime import replica_data
 from swarmd.store import ReadTx, by
 from workers.manager.control.access import fields, limits, rules
 from workers.manager.control.access.permissions import (

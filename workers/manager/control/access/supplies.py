@@ -17,9 +17,9 @@ from swarmd.api.protos.artifacts_pb2 import (
     ResolveArtifactResponse,
     UploadResponse,
 )
-from swarmd.api.releases import artifacts
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.forward import Leader
+from swarmd.rules.releases import artifacts
 from swarmd.store import Store
 from workers.manager.common.history import retained_specs
 from workers.manager.control.access.permissions import Permissions, stack_of

@@ -7,7 +7,6 @@ from typing import Any, Final, NamedTuple
 from google.protobuf.descriptor import MethodDescriptor
 
 from swarmd import api
-from swarmd.api.lifecycle import one_off, reloads
 from swarmd.api.protos.data_pb2 import MoveDataRequest, RemoveDataRequest
 from swarmd.api.protos.deployments_pb2 import (
     AwaitChangesRequest,
@@ -20,8 +19,9 @@ from swarmd.api.protos.deployments_pb2 import (
 from swarmd.api.protos.node_calls_pb2 import CallFrame
 from swarmd.api.protos.proxy_pb2 import RenewDomainRequest
 from swarmd.api.protos.signals_pb2 import SignalRequest
-from swarmd.api.releases import deployments
 from swarmd.rpc.node_calls import decode
+from swarmd.rules.lifecycle import one_off, reloads
+from swarmd.rules.releases import deployments
 from swarmd.store import ReadTx
 from workers.manager.control.access.permissions import stack_of
 

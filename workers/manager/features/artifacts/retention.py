@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from swarmd import api
-from swarmd.api import labels, tasks, times
+from swarmd.api import images, tasks, times
 from swarmd.api.protos.artifacts_pb2 import (
     DiscardUploadRequest,
     DiscardUploadResponse,
@@ -13,10 +13,10 @@ from swarmd.api.protos.artifacts_pb2 import (
     UploadStatus,
 )
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactRetentionServicer
-from swarmd.api.releases import artifacts
-from swarmd.api.runtime import images
 from swarmd.common.concurrency import iter_cooperatively
 from swarmd.errors import NotLeaderError
+from swarmd.rules import labels
+from swarmd.rules.releases import artifacts
 from swarmd.store import ReadTx, Store, WriteTx
 from workers.manager.common import cluster_settings
 from workers.manager.common.history import deleted_uploads, retained_specs

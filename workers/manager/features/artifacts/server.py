@@ -10,12 +10,12 @@ from typing import Any, Final
 from swarmd.api import tasks
 from swarmd.api.protos import artifacts_pb2 as pb
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactsServicer
-from swarmd.api.releases import artifact_sources, artifacts
 from swarmd.common.clock import Clock
 from swarmd.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError, SwarmError
 from swarmd.features.artifacts import formats, limits
 from swarmd.rpc.authorize import get_caller
 from swarmd.rpc.forward import REPLICATION_POLL_SECONDS, REPLICATION_POLLS
+from swarmd.rules.releases import artifact_sources, artifacts
 from swarmd.store import Store
 from workers.manager.features.artifacts.copier import Copier
 from workers.manager.features.artifacts.peers import Peers

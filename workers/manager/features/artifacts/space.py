@@ -15,13 +15,13 @@ from grpc import aio
 from swarmd import api
 from swarmd.api.protos.artifacts_pb2 import DiscardUploadRequest, SpaceRequest
 from swarmd.api.protos.artifacts_pb2_grpc import ArtifactRetentionStub
-from swarmd.api.releases import artifact_sources, artifacts
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
 from swarmd.rpc.channel import dial_control
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.node_calls import call_node
+from swarmd.rules.releases import artifact_sources, artifacts
 from swarmd.store import Committed, Select, Store, Updated, Watcher
 from swarmd.system.files.disk_space import RESERVED_BYTES, DiskSpace, Room
 from workers.manager.features.artifacts import retention

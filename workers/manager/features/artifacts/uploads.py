@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.api.protos.artifacts_pb2 import DownloadResponse, UploadCopy, UploadRequest
-from swarmd.api.releases import artifact_sources, artifacts
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import time_limit
 from swarmd.common.logs import fields, get_logger
@@ -18,6 +17,7 @@ from swarmd.errors import AlreadyExistsError, InvalidArgumentError, NotFoundErro
 from swarmd.features.artifacts import limits
 from swarmd.features.artifacts.incoming import PARTIAL_SUFFIX, IncomingFile
 from swarmd.features.artifacts.limits import ArtifactError, NoSpaceError
+from swarmd.rules.releases import artifact_sources, artifacts
 from swarmd.state.state_dir import make_directory
 from swarmd.store import Store
 from workers.manager.features.artifacts.retention import find_uploads

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from swarmd import api
-from swarmd.api.volumes import FAILURE
+from swarmd.rules.volumes import FAILURE
 from workers.manager.features.csi.plan import Action, State, Step
 
 _VERBS: Final = {

@@ -12,9 +12,9 @@ from swarmd.api.protos.data_pb2 import (
     ReplicaData,
     ReportDataRequest,
 )
-from swarmd.api.runtime import data_stamps, replica_data
 from swarmd.common.clock import Clock
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError
+from swarmd.rules.runtime import data_stamps, replica_data
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.common.placement import affinity, data_homes, data_records
 from workers.manager.features.data import replicas

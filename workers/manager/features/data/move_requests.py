@@ -5,10 +5,10 @@ from random import Random
 from swarmd import api
 from swarmd.api import nodes, services
 from swarmd.api.protos.data_pb2 import DataMove, MoveDataRequest, ReplicaData
-from swarmd.api.runtime import replica_data
 from swarmd.common import ids
 from swarmd.common.clock import Clock
 from swarmd.errors import FailedPreconditionError, NotFoundError
+from swarmd.rules.runtime import replica_data
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.common.placement import affinity, data_homes, data_records, data_targets
 from workers.manager.features.data import replicas

@@ -17,11 +17,11 @@ from typing import Final
 from swarmd import api
 from swarmd.api import nodes, tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.lifecycle import moves
 from swarmd.api.protos.data_pb2 import DataMove, ReplicaData
-from swarmd.api.runtime import replica_data
 from swarmd.common.clock import Clock
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules.lifecycle import moves
+from swarmd.rules.runtime import replica_data
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.common.placement import data_records
 from workers.manager.features.data import replicas

@@ -13,11 +13,11 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.protos.data_pb2 import DataCall, DataMove, ReplicaData
-from swarmd.api.runtime import replica_data
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import background, first_of
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import FailedPreconditionError, SwarmError
+from swarmd.rules.runtime import replica_data
 from swarmd.store import ReadTx, Select, Store, WriteTx, by
 from swarmd.store.watch import WatchOverflowError
 from workers.manager.common.placement import data_records

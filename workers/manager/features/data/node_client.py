@@ -5,10 +5,10 @@ from collections.abc import AsyncIterator, Callable
 from typing import Final
 
 from swarmd.api.protos.data_pb2 import DataCall, DataDirectory, DataMove
-from swarmd.api.runtime import replica_data
 from swarmd.common.concurrency import background, time_limit
 from swarmd.errors import UnavailableError
 from swarmd.rpc.node_calls import decode
+from swarmd.rules.runtime import replica_data
 from workers.manager.relays.node_calls.server import Call, NodeCallRelay
 
 _STALL_SECONDS: Final = 300.0

@@ -7,10 +7,10 @@ from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.data_pb2 import DataStamp, ReplicaData
-from swarmd.api.runtime import replica_data
-from swarmd.api.settings import options
 from swarmd.common import ids
 from swarmd.common.clock import Clock
+from swarmd.rules.runtime import replica_data
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.common import slots
 from workers.manager.common.placement import affinity, data_records

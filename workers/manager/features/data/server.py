@@ -24,11 +24,11 @@ from swarmd.api.protos.data_pb2 import (
     ReportDataResponse,
 )
 from swarmd.api.protos.data_pb2_grpc import DataServicer
-from swarmd.api.runtime import replica_data
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import time_limit
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError, SwarmError
 from swarmd.rpc.authorize import get_caller
+from swarmd.rules.runtime import replica_data
 from swarmd.store import Store, by
 from workers.manager.common.placement import data_records
 from workers.manager.features.data import inventory, move_requests, replicas

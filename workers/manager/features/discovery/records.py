@@ -7,18 +7,19 @@ from collections.abc import Iterator
 from typing import Any
 
 from swarmd import api
-from swarmd.api import labels, networks, nodes, tasks
+from swarmd.api import networks, nodes, tasks
 from swarmd.api.conditions import NodeCondition
-from swarmd.api.networking import (
+from swarmd.api.protos.discovery_pb2 import FoundNetwork, FoundNode, FoundService, FoundTask
+from swarmd.rpc.sockets import split_host_port
+from swarmd.rules import labels
+from swarmd.rules.networking import (
     addresses,
     endpoints,
     listening,
     network_addresses,
     private_networks,
 )
-from swarmd.api.protos.discovery_pb2 import FoundNetwork, FoundNode, FoundService, FoundTask
-from swarmd.api.settings import options
-from swarmd.rpc.sockets import split_host_port
+from swarmd.rules.settings import options
 from swarmd.store import Created, Deleted, ReadTx, Updated
 from swarmd.store.events import Change
 from workers.manager.common.ipam import drivers

@@ -6,7 +6,6 @@ from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api.networking import endpoints
 from swarmd.api.protos.discovery_pb2 import (
     FollowRequest,
     FollowResponse,
@@ -18,6 +17,7 @@ from swarmd.api.protos.discovery_pb2 import (
 from swarmd.api.protos.discovery_pb2_grpc import DiscoveryServicer
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import Changes
+from swarmd.rules.networking import endpoints
 from swarmd.store import Committed, Deleted, Event, Select, Store, Watcher
 from workers.manager.common.guard import Guard
 from workers.manager.features.discovery import records

@@ -2,13 +2,13 @@
 
 from typing import Final
 
-from swarmd.api.lifecycle import one_off
 from swarmd.api.protos.exec_pb2 import ExecRequest, LastCommand
 from swarmd.api.protos.node_calls_pb2 import CallFrame
-from swarmd.api.runtime import exec_requests
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import NotFoundError, PermissionDeniedError
 from swarmd.rpc.node_calls import decode
+from swarmd.rules.lifecycle import one_off
+from swarmd.rules.runtime import exec_requests
 from swarmd.security.identity import Caller
 from swarmd.store import ReadTx, Store, WriteTx
 from workers.manager.common import cluster_settings

@@ -8,7 +8,6 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import networks, nodes, times
-from swarmd.api.lifecycle import one_off
 from swarmd.api.protos.exec_pb2 import RunOneOffRequest, RunOneOffResponse
 from swarmd.api.protos.exec_pb2_grpc import OneOffTasksServicer
 from swarmd.common import ids
@@ -16,6 +15,7 @@ from swarmd.common.clock import Clock
 from swarmd.common.concurrency import iter_cooperatively
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import FailedPreconditionError, NotFoundError, SwarmError
+from swarmd.rules.lifecycle import one_off
 from swarmd.store import Select, Store, WriteTx
 from workers.manager.common.placement import colocation, fit
 from workers.manager.features.exec import access

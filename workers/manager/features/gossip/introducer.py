@@ -10,11 +10,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import networks, nodes
-from swarmd.api.networking import addresses
 from swarmd.common.backoff import Backoff
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import time_limit, wait_event
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.networking import addresses
 from swarmd.store import ReadTx, Select, Store, Updated, Watcher
 from swarmd.store.events import CHANGES, Change
 from workers.manager.features.gossip import messages

@@ -18,7 +18,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from swarmd import api
-from swarmd.api.networking import addresses
+from swarmd.rules.networking import addresses
 from workers.manager.features.gossip.lzw import decompress
 from workers.manager.features.gossip.msgpack import Reader
 

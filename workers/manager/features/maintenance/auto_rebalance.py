@@ -9,10 +9,10 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api.settings import options
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
+from swarmd.rules.settings import options
 from swarmd.store import AnyChange, Created, Deleted, Select, Store, Updated
 from workers.manager.common.loop import MonotonicLoop
 from workers.manager.common.placement import colocation

@@ -12,13 +12,13 @@ from typing import Any, Final, Self
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import dependencies, node_loss, stopping
 from swarmd.api.protos.data_pb2 import ReplicaData
 from swarmd.api.protos.maintenance_pb2 import PlanRequest, PlanResponse, TaskChange
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
 from swarmd.errors import InvalidArgumentError, NotFoundError
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import dependencies, node_loss, stopping
 from swarmd.store import ReadTx, Store, WriteTx, by
 from swarmd.store.backend import Row
 from swarmd.store.memory import MemoryBackend

@@ -6,15 +6,16 @@
 from collections.abc import Iterator
 
 from swarmd import api
-from swarmd.api import labels, nodes, services, supervisor_programs, tasks
-from swarmd.api.display.words import counted
-from swarmd.api.lifecycle import dependencies, stopping
+from swarmd.api import nodes, services, tasks
 from swarmd.api.protos.data_pb2 import ReplicaData
 from swarmd.api.protos.maintenance_pb2 import Holding
 from swarmd.api.protos.pins_pb2 import Pin
-from swarmd.api.replicas import traits
-from swarmd.api.runtime import replica_data
-from swarmd.api.settings import options
+from swarmd.rules import labels, supervisor_programs
+from swarmd.rules.display.words import counted
+from swarmd.rules.lifecycle import dependencies, stopping
+from swarmd.rules.replicas import traits
+from swarmd.rules.runtime import replica_data
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, by
 from workers.manager.common.placement import affinity, data_records, data_targets, fit
 from workers.manager.control import votes

@@ -8,9 +8,9 @@ from collections.abc import Collection, Iterator, Sequence
 
 from swarmd import api
 from swarmd.api import networks, nodes, tasks
-from swarmd.api.networking import listening
-from swarmd.api.scheduling import pairs
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError
+from swarmd.rules.networking import listening
+from swarmd.rules.scheduling import pairs
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.ipam import drivers, subnets
 from workers.manager.common.placement import hosts

@@ -2,8 +2,8 @@
 
 from swarmd import api
 from swarmd.api import networks, nodes, tasks, times
-from swarmd.api.scheduling import pairs
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules.scheduling import pairs
 from swarmd.store import WriteTx, by
 from workers.manager.orchestrators.transfers import sync_pair
 

@@ -15,11 +15,12 @@ from itertools import islice
 from typing import Final, Self
 
 from swarmd import api
-from swarmd.api import defaults, nodes, services, tasks
-from swarmd.api.lifecycle import moves
+from swarmd.api import nodes, services, tasks
 from swarmd.api.protos.maintenance_pb2 import RebalanceResponse, TaskChange
-from swarmd.api.scheduling.engines import engine_of
 from swarmd.common.concurrency import iter_cooperatively
+from swarmd.rules import defaults
+from swarmd.rules.lifecycle import moves
+from swarmd.rules.scheduling.engines import engine_of
 from swarmd.store import ReadTx, Store, WriteTx
 from workers.manager.common.placement import affinity, colocation, constraints, local_data
 from workers.manager.common.placement.dirty import is_dirty

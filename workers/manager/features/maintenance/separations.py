@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from swarmd import api
 from swarmd.api.protos.maintenance_pb2 import TaskChange
-from swarmd.api.scheduling import localhost
+from swarmd.rules.scheduling import localhost
 from swarmd.store import ReadTx
 from workers.manager.common.placement import colocation
 

@@ -7,7 +7,6 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import networks, services
-from swarmd.api.lifecycle.moves import Reason
 from swarmd.api.protos.maintenance_pb2 import (
     ListHoldingsRequest,
     ListHoldingsResponse,
@@ -30,6 +29,7 @@ from swarmd.errors import (
     PermissionDeniedError,
 )
 from swarmd.rpc.authorize import get_caller
+from swarmd.rules.lifecycle.moves import Reason
 from swarmd.security.identity import MANAGER
 from swarmd.store import Store, WriteTx
 from workers.manager.features.maintenance import (

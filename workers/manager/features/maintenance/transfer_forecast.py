@@ -6,10 +6,10 @@ from random import Random
 from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.protos.maintenance_pb2 import TaskChange, TransferResponse
-from swarmd.api.replicas import traits
-from swarmd.api.runtime import anonymous_volumes
-from swarmd.api.scheduling import pairs
 from swarmd.common.clock import Clock
+from swarmd.rules.replicas import traits
+from swarmd.rules.runtime import anonymous_volumes
+from swarmd.rules.scheduling import pairs
 from swarmd.store import ReadTx, Store, WriteTx
 from workers.manager.features.maintenance import forecast
 from workers.manager.orchestrators import transfers

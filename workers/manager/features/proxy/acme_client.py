@@ -18,10 +18,10 @@ from josepy import b64, jwa, jwk
 from josepy.errors import Error as JoseError
 
 from swarmd import __version__
-from swarmd.api.networking import proxy_settings
 from swarmd.api.protos.proxy_pb2 import ProxySettings
 from swarmd.common.https_adapter import HttpsAdapter
 from swarmd.errors import SwarmError
+from swarmd.rules.networking import proxy_settings
 from swarmd.security.certificates import key_pem
 from workers.manager.features.proxy.certificates import new_key
 

@@ -10,12 +10,12 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.networking import proxy_settings
 from swarmd.api.protos.proxy_pb2 import Domain, ProxySettings
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import Changes, run_in_daemon_thread, wait_event
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
+from swarmd.rules.networking import proxy_settings
 from swarmd.security.certificates import BadCertificateError, key_pem, parse_chain
 from swarmd.store import Store, WriteTx, get_cluster
 from workers.manager.common.guard import Guard

@@ -14,10 +14,10 @@ from typing import Final
 import h11
 
 from swarmd import __version__
-from swarmd.api.networking import proxy_settings
 from swarmd.api.protos.proxy_pb2 import Domain
 from swarmd.common import https
 from swarmd.common.concurrency import run_in_daemon_thread, time_limit
+from swarmd.rules.networking import proxy_settings
 
 _MAX_ADDRESSES: Final = 16
 _MAX_RESPONSE_BYTES: Final = 16 << 10

@@ -6,11 +6,11 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.networking import domain_names, domains, proxy_settings
 from swarmd.api.protos.proxy_pb2 import Domain, ProxySettings, SiteTable, Upstream
-from swarmd.api.releases import payload_versions
-from swarmd.api.settings import options
 from swarmd.common import ids
+from swarmd.rules.networking import domain_names, domains, proxy_settings
+from swarmd.rules.releases import payload_versions
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, WriteTx, by
 
 # The names of secrets, next to those of the certificates. No domain has an underscore.

@@ -8,7 +8,6 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes
-from swarmd.api.networking import proxy_settings
 from swarmd.api.protos.proxy_pb2 import (
     Domain,
     FollowSitesRequest,
@@ -25,11 +24,12 @@ from swarmd.api.protos.proxy_pb2 import (
     SiteTable,
 )
 from swarmd.api.protos.proxy_pb2_grpc import ProxyServicer
-from swarmd.api.settings import options
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import Changes, Watched, background
 from swarmd.errors import FailedPreconditionError, OutOfSequenceError
 from swarmd.rpc.authorize import get_caller
+from swarmd.rules.networking import proxy_settings
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx, Select, Store, Updated, Watcher, WriteTx
 from workers.manager.common.guard import Guard
 from workers.manager.features.proxy import records, schedule, status

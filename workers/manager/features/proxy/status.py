@@ -7,7 +7,6 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import networks, nodes, times
-from swarmd.api.networking import proxy_settings
 from swarmd.api.protos.proxy_pb2 import (
     Domain,
     DomainStatus,
@@ -15,6 +14,7 @@ from swarmd.api.protos.proxy_pb2 import (
     ListDomainsResponse,
     SiteReport,
 )
+from swarmd.rules.networking import proxy_settings
 from swarmd.store import ReadTx
 from workers.manager.common.placement import constraints
 from workers.manager.features.proxy import records, schedule

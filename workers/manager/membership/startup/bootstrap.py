@@ -22,13 +22,14 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, times
+from swarmd.api import times
 from swarmd.api.nodes import manager_node
 from swarmd.common.clock import Clock
 from swarmd.common.ids import new_id
 from swarmd.common.logs import fields, get_logger
 from swarmd.config import DEFAULT_ELECTION_SECONDS, NodeConfig
 from swarmd.errors import CannotBootError, CorruptStateError, ResourceExhaustedError
+from swarmd.rules import defaults
 from swarmd.security import join_tokens, unlock_key
 from swarmd.security.certificates import BadCertificateError, NodeCertificates
 from swarmd.security.identity import MANAGER, Identity

@@ -10,11 +10,11 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, tasks
-from swarmd.api.scheduling import resources
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import iter_cooperatively
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.scheduling import resources
 from swarmd.store import ReadTx, Select, Store, Updated, Watcher, by
 from workers.manager.common.guard import Guard
 from workers.manager.common.placement import fit

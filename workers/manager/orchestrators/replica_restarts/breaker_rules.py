@@ -19,12 +19,13 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, services, tasks
-from swarmd.api.lifecycle import task_restarts
+from swarmd.api import services, tasks
 from swarmd.api.protos.governor_pb2 import Breaker
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.backoff import Backoff
+from swarmd.rules import defaults
+from swarmd.rules.lifecycle import task_restarts
+from swarmd.rules.settings import options
 from workers.manager.common.slots import Key, key
 
 FAILURE_THRESHOLD: Final = 5

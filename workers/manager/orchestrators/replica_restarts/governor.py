@@ -12,12 +12,12 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.lifecycle import breakers
-from swarmd.api.lifecycle.task_restarts import max_delay
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.lifecycle import breakers
+from swarmd.rules.lifecycle.task_restarts import max_delay
 from swarmd.store import (
     AnyChange,
     Created,

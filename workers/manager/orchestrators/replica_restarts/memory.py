@@ -7,10 +7,10 @@ from typing import Any
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.lifecycle.moves import Reason
 from swarmd.common.concurrency import iter_cooperatively
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules.lifecycle.moves import Reason
 from swarmd.store import AnyChange, Select, Updated, WriteTx, by
 from workers.manager.common.loop import Loop
 from workers.manager.orchestrators import moves

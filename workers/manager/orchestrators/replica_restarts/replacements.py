@@ -15,15 +15,15 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import conditions, nodes, services, tasks
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import breakers
-from swarmd.api.lifecycle.task_restarts import max_delay
-from swarmd.api.networking import domains
 from swarmd.api.protos.governor_pb2 import Breaker
-from swarmd.api.scheduling import pairs
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common import ids
 from swarmd.common.clock import Clock
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import breakers
+from swarmd.rules.lifecycle.task_restarts import max_delay
+from swarmd.rules.networking import domains
+from swarmd.rules.scheduling import pairs
 from swarmd.store import (
     AnyChange,
     Deleted,

@@ -1,4 +1,4 @@
-"""Application of the rules in `swarmd.api.lifecycle.task_restarts` to the history of a slot.
+"""Application of the rules in `swarmd.rules.lifecycle.task_restarts` to the history of a slot.
 
 Attempts and failures are stored in labels of the replacement, where a new leader can read them.
 """
@@ -9,9 +9,9 @@ from random import Random
 
 from swarmd import api
 from swarmd.api import conditions, nodes, services, tasks, times
-from swarmd.api.lifecycle import node_loss, task_restarts
-from swarmd.api.settings import options
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.lifecycle import node_loss, task_restarts
+from swarmd.rules.settings import options
 from workers.manager.common import slots
 
 

@@ -6,7 +6,6 @@ from random import Random
 from typing import Any
 
 from swarmd import api
-from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.governor_pb2 import (
     Breaker,
     ListBreakersRequest,
@@ -18,6 +17,7 @@ from swarmd.api.protos.governor_pb2_grpc import GovernorServicer
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
 from swarmd.errors import InvalidArgumentError, SwarmError
+from swarmd.rules.lifecycle import breakers
 from swarmd.store import ReadTx, Store, by
 from workers.manager.orchestrators import manual_starts
 from workers.manager.orchestrators.replica_restarts import replacements

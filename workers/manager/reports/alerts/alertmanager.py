@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.store import ReadTx
 from workers.manager.reports.alerts import detection, notices
 from workers.manager.reports.alerts.notices import Notice

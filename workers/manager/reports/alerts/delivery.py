@@ -9,12 +9,12 @@ from typing import Final
 from swarmd.api import times
 from swarmd.api.protos.alerts_pb2 import AlertDelivery
 from swarmd.api.protos.settings_pb2 import Setting
-from swarmd.api.settings.cluster_settings import AlertFormat
 from swarmd.common.backoff import Backoff
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import wait_event
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
+from swarmd.rules.settings.cluster_settings import AlertFormat
 from swarmd.store import Created, ReadTx, Select, Store, Watcher, WriteTx
 from workers.manager.common import cluster_settings
 from workers.manager.common.guard import Guard

@@ -8,13 +8,13 @@ from typing import Final
 from swarmd import api
 from swarmd.api import nodes, services, times
 from swarmd.api.conditions import NodeCondition, UpdateCondition
-from swarmd.api.display.words import counted
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
 from swarmd.api.protos.proxy_pb2 import Domain
-from swarmd.api.scheduling import node_problems
-from swarmd.api.scheduling.node_problems import ProblemKind
+from swarmd.rules.display.words import counted
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import node_loss
+from swarmd.rules.scheduling import node_problems
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.store import ReadTx
 from workers.manager.reports.alerts.text import format_time, sanitize
 from workers.manager.reports.condition.abandoned_rolls import UnfinishedRoll

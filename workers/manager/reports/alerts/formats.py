@@ -8,7 +8,7 @@ from http import HTTPStatus
 from typing import Final
 from urllib.parse import quote, urlsplit
 
-from swarmd.api.settings.cluster_settings import AlertFormat
+from swarmd.rules.settings.cluster_settings import AlertFormat
 from workers.manager.reports.alerts import alertmanager
 from workers.manager.reports.alerts.notices import Notice
 from workers.manager.reports.alerts.targets import Message

@@ -10,21 +10,21 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, times
-from swarmd.api.lifecycle import task_restarts
 from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.api.protos.proxy_pb2 import Domain
 from swarmd.api.protos.settings_pb2 import Setting
-from swarmd.api.replicas import failures, slots
-from swarmd.api.replicas.state import STALL_SECONDS
-from swarmd.api.replicas.summary import Summary
-from swarmd.api.scheduling import node_problems
 from swarmd.common import ids
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import first_of, wait_event
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
+from swarmd.rules.lifecycle import task_restarts
+from swarmd.rules.replicas import failures, slots
+from swarmd.rules.replicas.state import STALL_SECONDS
+from swarmd.rules.replicas.summary import Summary
+from swarmd.rules.scheduling import node_problems
 from swarmd.store import Committed, Deleted, Event, Select, Store, Updated, Watcher, WriteTx
 from workers.manager.common import cluster_settings
 from workers.manager.common.guard import Guard, SkippedError

@@ -8,9 +8,9 @@ from typing import Final
 from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.api.conditions import TaskCondition
-from swarmd.api.replicas import failures, slots
-from swarmd.api.replicas.state import PROBLEMS, STALL_SECONDS, WORKING, Cause, Replica, State
-from swarmd.api.replicas.summary import Summary
+from swarmd.rules.replicas import failures, slots
+from swarmd.rules.replicas.state import PROBLEMS, STALL_SECONDS, WORKING, Cause, Replica, State
+from swarmd.rules.replicas.summary import Summary
 from swarmd.store import ReadTx, by
 from workers.manager.reports.alerts.detection import (
     HEALTH,

@@ -5,9 +5,9 @@ from typing import Final, NamedTuple
 
 from swarmd import api
 from swarmd.api import nodes, times
-from swarmd.api.display.words import counted
 from swarmd.rpc import rolls
 from swarmd.rpc.rolls import Position
+from swarmd.rules.display.words import counted
 from swarmd.store import ReadTx
 
 _SILENT_SECONDS: Final = 3 * rolls.REFRESH_SECONDS

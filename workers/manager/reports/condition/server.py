@@ -7,7 +7,6 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, times
-from swarmd.api.lifecycle import node_loss
 from swarmd.api.protos.artifacts_pb2 import UploadStatus
 from swarmd.api.protos.condition_pb2 import (
     GetConditionRequest,
@@ -15,8 +14,9 @@ from swarmd.api.protos.condition_pb2 import (
     NodeCondition,
 )
 from swarmd.api.protos.condition_pb2_grpc import ConditionServicer
-from swarmd.api.scheduling.vitals import Vitals
 from swarmd.common.clock import Clock
+from swarmd.rules.lifecycle import node_loss
+from swarmd.rules.scheduling.vitals import Vitals
 from swarmd.security.certificates import BadCertificateError, parse_chain
 from swarmd.store import Store, get_cluster
 from workers.manager.membership.lag import Lag

@@ -9,11 +9,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes
-from swarmd.api.display.words import counted
-from swarmd.api.lifecycle.node_loss import RESUME_COMMAND
 from swarmd.api.protos.artifacts_pb2 import UploadStatus
 from swarmd.api.protos.condition_pb2 import Warning as WarningMessage
-from swarmd.api.releases import upload_copies
+from swarmd.rules.display.words import counted
+from swarmd.rules.lifecycle.node_loss import RESUME_COMMAND
+from swarmd.rules.releases import upload_copies
 from swarmd.store.faults import Fault
 from workers.manager.reports.condition.abandoned_rolls import UnfinishedRoll
 

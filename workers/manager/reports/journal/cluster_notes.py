@@ -8,12 +8,12 @@ from google.protobuf.message import Message
 from swarmd import api
 from swarmd.api import services
 from swarmd.api.conditions import UpdateCondition
-from swarmd.api.display.words import counted
 from swarmd.api.enums import enum_name
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import breakers
 from swarmd.api.protos.governor_pb2 import Breaker
-from swarmd.api.settings import options
+from swarmd.rules.display.words import counted
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import breakers
+from swarmd.rules.settings import options
 from swarmd.store import Created, Deleted, Updated
 from workers.manager.reports.journal.entries import Note
 

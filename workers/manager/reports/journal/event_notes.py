@@ -7,15 +7,16 @@ from collections.abc import Iterator
 from typing import Any
 
 from swarmd import api
-from swarmd.api import conditions, nodes, services, supervisor_programs, tasks, times
+from swarmd.api import conditions, nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition, UpdateCondition
-from swarmd.api.display import unclean_stops
-from swarmd.api.display.words import counted
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import moves, stopping
-from swarmd.api.releases import revisions
-from swarmd.api.replicas import failures
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules import supervisor_programs
+from swarmd.rules.display import unclean_stops
+from swarmd.rules.display.words import counted
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import moves, stopping
+from swarmd.rules.releases import revisions
+from swarmd.rules.replicas import failures
 from swarmd.store import Event, ReadTx, Updated, by
 from workers.manager.common.placement import causes, local_data
 from workers.manager.reports.journal import local_exits, task_notes

@@ -4,13 +4,14 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import conditions, defaults, nodes, services, tasks
-from swarmd.api.display import unclean_stops
-from swarmd.api.display.words import counted
+from swarmd.api import conditions, nodes, services, tasks
 from swarmd.api.enums import enum_name
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import moves
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules import defaults
+from swarmd.rules.display import unclean_stops
+from swarmd.rules.display.words import counted
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import moves
 from swarmd.store import Created, Deleted, ReadTx, Updated
 from workers.manager.common import slots
 from workers.manager.common.placement import causes, local_data

@@ -6,10 +6,10 @@ from typing import Any
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.conditions import UpdateCondition
-from swarmd.api.jobs import runs
 from swarmd.api.protos.stats_pb2 import JobSuccess
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
+from swarmd.rules.jobs import runs
 from swarmd.store import Committed, Deleted, ReadTx, Select, Store, Updated, Watcher, WriteTx
 
 log = get_logger(__name__)

@@ -15,13 +15,13 @@ from prometheus_client.registry import Collector
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import breakers
-from swarmd.api.networking import network_addresses
-from swarmd.api.replicas.failures import is_restart
-from swarmd.api.replicas.summary import Summary
-from swarmd.api.scheduling import node_problems
 from swarmd.common.concurrency import iter_cooperatively
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import breakers
+from swarmd.rules.networking import network_addresses
+from swarmd.rules.replicas.failures import is_restart
+from swarmd.rules.replicas.summary import Summary
+from swarmd.rules.scheduling import node_problems
 from swarmd.store import Created, Deleted, ReadTx, Select, Store, Updated, Watcher, by
 from workers.common.metrics import TaskCollector, create_app
 from workers.common.wsgi import App

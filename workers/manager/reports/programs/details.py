@@ -7,19 +7,18 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
 from swarmd import api
-from swarmd.api import tasks, times
-from swarmd.api.display import host_defaults
+from swarmd.api import images, tasks, times
 from swarmd.api.protos.programs_pb2 import OutputLine, Program
 from swarmd.api.protos.stats_pb2 import StatsRequest, StatsResponse, TaskStats
-from swarmd.api.releases import artifacts
-from swarmd.api.replicas.summary import Summary
-from swarmd.api.runtime import images
-from swarmd.api.settings import options
 from swarmd.common.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.rpc import task_stats
 from swarmd.rpc.node_calls import decode
 from swarmd.rpc.sockets import user_name
+from swarmd.rules.display import host_defaults
+from swarmd.rules.releases import artifacts
+from swarmd.rules.replicas.summary import Summary
+from swarmd.rules.settings import options
 from swarmd.store import ReadTx
 from workers.manager.relays import log_tails
 from workers.manager.relays.node_calls.server import NodeCallRelay

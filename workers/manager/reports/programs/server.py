@@ -8,20 +8,20 @@ from weakref import WeakKeyDictionary
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.api.display.next_run import find_next_run
-from swarmd.api.lifecycle import stopping
-from swarmd.api.program_names import Match, Names
 from swarmd.api.protos import programs_pb2 as messages
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.programs_pb2_grpc import ProgramsServicer
 from swarmd.api.protos.states_pb2 import ListStatesRequest, ServiceState
-from swarmd.api.replicas.messages import is_tied, program, select
-from swarmd.api.replicas.state import Replica
-from swarmd.api.replicas.summary import Summary
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import iter_cooperatively
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, UnknownNameError
 from swarmd.rpc.sockets import user_name
+from swarmd.rules.display.next_run import find_next_run
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.program_names import Match, Names
+from swarmd.rules.replicas.messages import is_tied, program, select
+from swarmd.rules.replicas.state import Replica
+from swarmd.rules.replicas.summary import Summary
 from swarmd.store import Store, by
 from swarmd.system import time_zone
 from swarmd.system.service_managers.endpoint_variables import is_endpoint

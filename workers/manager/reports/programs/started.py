@@ -5,11 +5,11 @@ from typing import Final
 from google.protobuf import json_format
 
 from swarmd import api
-from swarmd.api import labels
-from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.programs_pb2 import GetStartedProgramResponse
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.errors import AlreadyExistsError
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import stopping
 from swarmd.store import ReadTx
 from workers.manager.common.history import service_history, stack_history
 

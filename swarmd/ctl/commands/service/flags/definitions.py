@@ -10,11 +10,11 @@ from typing import Any, Final
 
 import click
 
-from swarmd.api.settings.options import OPTIONS, Option, Scope
 from swarmd.ctl.command_line.click_extensions import option_group
 from swarmd.ctl.command_line.timeouts import OPTIONAL_TIMEOUT
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.values import PairStrings, Strings
+from swarmd.rules.settings.options import OPTIONS, Option, Scope
 
 Command = Callable[..., Any]
 _Ratio: Final = click.FloatRange(min=0, max=1)

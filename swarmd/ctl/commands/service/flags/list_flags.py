@@ -12,12 +12,12 @@ from typing import Any
 import click
 
 from swarmd import api
-from swarmd.api.runtime.security_options import capability, capability_list
-from swarmd.api.scheduling import resources
 from swarmd.ctl.compose import env_file, short_syntax
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.text import MAX_FILE_BYTES
 from swarmd.ctl.values import flatten, parse_options
+from swarmd.rules.runtime.security_options import capability, capability_list
+from swarmd.rules.scheduling import resources
 
 Flags = Mapping[str, Any]
 

@@ -7,10 +7,10 @@ from typing import Any, Final
 import click
 
 from swarmd import api
-from swarmd.api import labels
-from swarmd.api.networking import listening, routing_mesh
 from swarmd.ctl.commands.service.flags.list_flags import labels_from_flags
 from swarmd.ctl.values import flatten, is_long_syntax, parse_long_syntax
+from swarmd.rules import labels
+from swarmd.rules.networking import listening, routing_mesh
 
 _Mode: Final = api.PortConfig.PublishMode
 _PROTOCOLS: Final = dict(api.PortConfig.Protocol.items())

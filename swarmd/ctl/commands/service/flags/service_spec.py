@@ -10,12 +10,7 @@ from typing import Any, Final
 import click
 
 from swarmd import api
-from swarmd.api.networking import domains
-from swarmd.api.releases.artifact_sources import normalize_inner_directory
-from swarmd.api.replicas import overlap, traits
-from swarmd.api.runtime import confinement, images, replica_data, security_options
-from swarmd.api.settings import spec_defaults
-from swarmd.api.settings.options import OPTIONS, PREFIX, InvalidOptionError, of_service, set_option
+from swarmd.api import images
 from swarmd.ctl import release_links
 from swarmd.ctl.commands.service.flags.list_flags import (
     edit_map,
@@ -29,6 +24,18 @@ from swarmd.ctl.commands.service.flags.mounts import merge_mounts
 from swarmd.ctl.commands.service.flags.ports import merge_ports
 from swarmd.ctl.commands.service.flags.service_mode import merge_mode, set_mode
 from swarmd.ctl.values import flatten, parse_bytes, parse_duration, parse_nano_cpus, parse_options
+from swarmd.rules.networking import domains
+from swarmd.rules.releases.artifact_sources import normalize_inner_directory
+from swarmd.rules.replicas import overlap, traits
+from swarmd.rules.runtime import confinement, replica_data, security_options
+from swarmd.rules.settings import spec_defaults
+from swarmd.rules.settings.options import (
+    OPTIONS,
+    PREFIX,
+    InvalidOptionError,
+    of_service,
+    set_option,
+)
 
 Flags = Mapping[str, Any]
 _Condition: Final = api.RestartPolicy.RestartCondition

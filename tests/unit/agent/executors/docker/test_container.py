@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from swarmd import api
-from swarmd.api.scheduling import resources
+from swarmd.rules.scheduling import resources
 from tests.support.objects import builders
 from workers.agent.executors.docker import container
 from workers.agent.executors.errors import RejectedError

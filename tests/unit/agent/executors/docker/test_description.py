@@ -3,7 +3,7 @@
 from typing import Any
 
 from swarmd import api
-from swarmd.api.scheduling import resources
+from swarmd.rules.scheduling import resources
 from workers.agent.executors.docker.description import describe, from_info
 
 INFO: dict[str, Any] = {

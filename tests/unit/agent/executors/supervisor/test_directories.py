@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from swarmd.api.settings import options
+from swarmd.rules.settings import options
 from tests.support.objects import builders
 from workers.agent.executors.supervisor import directories, lookup
 from workers.agent.executors.supervisor.messages import HostInfo

@@ -13,9 +13,9 @@ from types import SimpleNamespace
 import pytest
 
 from swarmd import api
-from swarmd.api.runtime import host_tasks
 from swarmd.common.clock import SystemClock
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules.runtime import host_tasks
 from swarmd.state.state_dir import StateDir
 from swarmd.state.unit_view import UnitView
 from swarmd.system.files import external_rotation, trusted_paths

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from swarmd import api
-from swarmd.api.settings import options
+from swarmd.rules.settings import options
 from tests.support.servers.host_engine import host_task
 from workers.agent.executors.supervisor import lookup
 from workers.agent.executors.supervisor.messages import HostInfo

@@ -7,8 +7,8 @@ import pytest
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.protos.discovery_pb2 import FoundNode, FoundTask
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.concurrency import Watched, background
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from tests.fakes.clock import FakeClock
 from workers.agent.common.problems import Problems
 from workers.agent.networks.ingress.blocked_peers import BlockedPeers

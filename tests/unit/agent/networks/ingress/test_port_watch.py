@@ -7,8 +7,8 @@ from functools import partial
 import pytest
 
 from swarmd import api
-from swarmd.api.replicas import _observations
 from swarmd.common.concurrency import Watched, background
+from swarmd.rules.replicas import _observations
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_dirs import TaskDirs
 from tests.support.host.virtual_time import virtual_time

@@ -9,8 +9,8 @@ from unittest.mock import AsyncMock
 import pytest
 
 from swarmd import api
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.common.concurrency import Watched, background
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.system.commands import CommandError
 from tests.fakes.clock import FakeClock
 from tests.unit.agent.networks.overlays import NODE, attachment, task

@@ -9,7 +9,7 @@ import subprocess
 
 import pytest
 
-from swarmd.api.lifecycle.health_checks import Request
+from swarmd.rules.lifecycle.health_checks import Request
 from workers.agent.executors.health import Processes, Result
 from workers.agent.executors.supervisor.leftovers import INSTANCE_VARIABLE, TASK_VARIABLE
 from workers.agent.tasks.probes import Prober

@@ -9,15 +9,15 @@ from swarmd.api.conditions import NodeCondition
 from swarmd.api.protos.data_pb2 import DataDirectory
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.states_pb2 import ServiceState
-from swarmd.api.scheduling import pairs
-from swarmd.api.scheduling.node_problems import PENDING_RESTART
-from swarmd.api.settings import kinds
 from swarmd.ctl.servers.logins import NodeHost, address_of
 from swarmd.ctl.servers.packages import Package
 from swarmd.ctl.servers.roll import checks, health, plan
 from swarmd.ctl.servers.roll.job import Job
 from swarmd.ctl.servers.roll.position import Stored
 from swarmd.rpc.rolls import RESUME_SECONDS, Position
+from swarmd.rules.scheduling import pairs
+from swarmd.rules.scheduling.node_problems import PENDING_RESTART
+from swarmd.rules.settings import kinds
 from swarmd.system.versions import is_older
 
 

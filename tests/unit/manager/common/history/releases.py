@@ -4,9 +4,9 @@ from random import Random
 from types import SimpleNamespace
 
 from swarmd import api
-from swarmd.api import labels
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.rpc import origin
+from swarmd.rules import labels
 from swarmd.security.identity import MANAGER, Caller
 from swarmd.store import by
 from tests.unit.manager.control.calls import SingleManager

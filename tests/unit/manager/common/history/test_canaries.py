@@ -4,9 +4,9 @@ import pytest
 
 from swarmd import api
 from swarmd.api import services
-from swarmd.api.lifecycle import stopping
-from swarmd.api.releases import canaries
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.releases import canaries
 from tests.support.objects import builders
 from tests.unit.manager.common.history.paused_updates import every_kind, fail_version_2
 from tests.unit.manager.common.history.releases import spec, version_of

@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from swarmd.api.lifecycle import stopping
+from swarmd.rules.lifecycle import stopping
 from tests.support.objects import builders
 from tests.unit.manager.common.history.paused_updates import (
     EDITS,

@@ -5,11 +5,11 @@ import dataclasses
 import pytest
 
 from swarmd import api
-from swarmd.api import defaults, labels
-from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.revisions_pb2 import RevisionNote
-from swarmd.api.releases import revisions
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.rules import defaults, labels
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.releases import revisions
 from swarmd.security.identity import UnixAccount
 from swarmd.store.redaction import redact
 from tests.support.objects import builders

@@ -3,8 +3,8 @@
 import pytest
 
 from swarmd.api.protos.artifacts_pb2 import DiscardUploadRequest, ListRetainedRequest
-from swarmd.api.releases import artifacts
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules.releases import artifacts
 from tests.unit.manager.common.history.releases import spec
 from workers.manager.features.artifacts.retention import RetentionApi, find_uploads
 

@@ -6,9 +6,9 @@ from random import Random
 
 import pytest
 
-from swarmd.api import labels
 from swarmd.api.protos.revisions_pb2 import GetPreviewRequest, Revision, RevisionNote
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmError
+from swarmd.rules import labels
 from tests.support.objects import builders, store_helpers
 from tests.unit.manager.common.history.releases import client, spec, version_of
 from tests.unit.manager.control_plane import State

@@ -2,8 +2,9 @@
 
 import pytest
 
-from swarmd.api import labels, services
-from swarmd.api.lifecycle import stopping
+from swarmd.api import services
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import stopping
 from tests.unit.manager.common.history.paused_updates import (
     EDITS,
     Update,

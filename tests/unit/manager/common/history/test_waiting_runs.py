@@ -2,7 +2,8 @@
 
 import pytest
 
-from swarmd.api import labels, services
+from swarmd.api import services
+from swarmd.rules import labels
 from tests.unit.manager.common.history.releases import client, spec, version_of
 from tests.unit.manager.control_plane import State
 

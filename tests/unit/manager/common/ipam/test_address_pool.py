@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from swarmd import api
-from swarmd.api.networking import network_addresses
+from swarmd.rules.networking import network_addresses
 from swarmd.store import MemoryBackend, Store, WriteTx
 from tests.fakes.clock import FakeClock
 from tests.support.objects import builders, store_helpers

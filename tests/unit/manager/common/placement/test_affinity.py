@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from swarmd.api.scheduling import node_problems
+from swarmd.rules.scheduling import node_problems
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.objects import builders, store_helpers

@@ -3,9 +3,9 @@
 from google.protobuf import json_format
 
 from swarmd import api
-from swarmd.api import grants, labels
 from swarmd.api.protos.access_pb2 import Grant
-from swarmd.api.settings import options
+from swarmd.rules import grants, labels
+from swarmd.rules.settings import options
 from swarmd.security.identity import UnixAccount
 from tests.support.nodes.role_client import METHODS
 from tests.support.objects import builders

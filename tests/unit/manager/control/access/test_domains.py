@@ -5,10 +5,11 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import labels, networks
-from swarmd.api.networking import domains, listening
+from swarmd.api import networks
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules import labels
+from swarmd.rules.networking import domains, listening
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.objects import builders

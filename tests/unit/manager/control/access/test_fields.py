@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from google.protobuf.descriptor import Descriptor
 
 from swarmd import api
-from swarmd.api import labels
 from swarmd.api.protos.exec_pb2 import ExecRequest
-from swarmd.api.settings import options
+from swarmd.rules import labels
+from swarmd.rules.settings import options
 from workers.manager.control.access import fields
 
 ROOTS = (api.ServiceSpec, api.SecretSpec, api.ConfigSpec, api.NetworkSpec, ExecRequest)

@@ -5,12 +5,12 @@ import itertools
 import pytest
 
 from swarmd import api
-from swarmd.api import labels
-from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.protos.exec_pb2 import ExecRequest, RunOneOffRequest
 from swarmd.errors import InvalidArgumentError
+from swarmd.rules import labels
+from swarmd.rules.lifecycle import stopping
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.objects import builders

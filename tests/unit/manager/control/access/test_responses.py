@@ -3,7 +3,6 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import labels
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.alerts_pb2 import Alert
 from swarmd.api.protos.deployments_pb2 import Deployment, GetDeploymentResponse
@@ -16,6 +15,7 @@ from swarmd.api.protos.revisions_pb2 import (
     ListStackRevisionsResponse,
     Revision,
 )
+from swarmd.rules import labels
 from swarmd.security.identity import UnixAccount
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock

@@ -7,13 +7,14 @@ import pytest
 from google.protobuf import json_format
 
 from swarmd import api
-from swarmd.api import labels, networks
+from swarmd.api import networks
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.protos.revisions_pb2 import Revision
-from swarmd.api.runtime import secret_env
 from swarmd.ctl.compose.stack import build_stack
 from swarmd.errors import NotFoundError
+from swarmd.rules import labels
+from swarmd.rules.runtime import secret_env
 from swarmd.security.identity import UnixAccount
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock

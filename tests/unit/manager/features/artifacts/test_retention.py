@@ -3,12 +3,12 @@
 import pytest
 
 from swarmd import api
+from swarmd.api.images import identifier
 from swarmd.api.protos.artifacts_pb2 import ListRetainedRequest
 from swarmd.api.protos.revisions_pb2 import Revision
-from swarmd.api.releases import artifacts
-from swarmd.api.runtime.images import identifier
-from swarmd.api.settings import options
 from swarmd.errors import NotLeaderError
+from swarmd.rules.releases import artifacts
+from swarmd.rules.settings import options
 from swarmd.store import MemoryBackend, Store
 from swarmd.store.backend import AlwaysHeld
 from tests.fakes.clock import FakeClock

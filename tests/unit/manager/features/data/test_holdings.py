@@ -8,8 +8,8 @@ import pytest
 from swarmd import api
 from swarmd.api.protos.data_pb2 import DataCopy, ReportDataRequest
 from swarmd.api.protos.maintenance_pb2 import Holding, ListHoldingsRequest, PlanRequest, TaskChange
-from swarmd.api.supervisor_programs import LABEL, Identity
 from swarmd.errors import PermissionDeniedError
+from swarmd.rules.supervisor_programs import LABEL, Identity
 from swarmd.security.identity import WORKER
 from tests.unit.manager.features.data.cluster import report, running_on_b, write
 from tests.unit.manager.orchestrators.scheduled_cluster import job, service

@@ -7,11 +7,11 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api.lifecycle import one_off
 from swarmd.api.protos.exec_pb2 import ExecRequest, RunOneOffRequest
 from swarmd.api.protos.node_calls_pb2 import CallFrame
 from swarmd.errors import NotFoundError
 from swarmd.rpc.forward import decode_caller, encode_caller
+from swarmd.rules.lifecycle import one_off
 from swarmd.security.identity import MANAGER, Caller
 from swarmd.store import Deleted, MemoryBackend, Select, Store
 from tests.fakes.clock import FakeClock

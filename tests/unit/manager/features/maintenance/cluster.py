@@ -4,8 +4,8 @@ from random import Random
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.lifecycle import moves
 from swarmd.api.protos.maintenance_pb2 import RebalanceRequest, ReplaceTasksRequest
+from swarmd.rules.lifecycle import moves
 from tests.unit.manager.control_plane import ControlPlane, service
 from workers.manager.features.maintenance.server import MaintenanceApi
 

@@ -5,7 +5,7 @@ from collections import Counter
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.protos.maintenance_pb2 import PairNodesRequest, TransferRequest
-from swarmd.api.settings import kinds
+from swarmd.rules.settings import kinds
 from tests.support.objects import builders
 from tests.unit.manager.features.maintenance.cluster import MaintenanceCluster
 from tests.unit.manager.scheduler.cluster import node

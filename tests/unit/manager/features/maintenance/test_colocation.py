@@ -4,8 +4,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api.protos.maintenance_pb2 import PlanRequest, TaskChange
-from swarmd.api.scheduling import localhost
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.scheduling import localhost
 from tests.unit.manager.control_plane import job, next_release, service
 from tests.unit.manager.features.maintenance.cluster import START_FIRST, STOP_FIRST, web
 from workers.manager.common.placement import colocation

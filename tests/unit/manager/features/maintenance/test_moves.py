@@ -3,8 +3,8 @@
 import pytest
 
 from swarmd.api import services
-from swarmd.api.lifecycle import moves
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules.lifecycle import moves
 from tests.unit.manager.control_plane import Condition, State, job, next_release
 from tests.unit.manager.features.maintenance.cluster import START_FIRST, STOP_FIRST, web
 

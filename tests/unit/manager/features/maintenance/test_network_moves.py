@@ -7,8 +7,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.networking.network_addresses import virtual_ip
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
+from swarmd.rules.networking.network_addresses import virtual_ip
 from swarmd.store import Updated
 from swarmd.store.durability import Durability, durability
 from tests.unit.manager.features.maintenance.paired_cluster import VOLUME, container

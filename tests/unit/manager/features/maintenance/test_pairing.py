@@ -4,8 +4,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api.protos.maintenance_pb2 import PairNodesRequest
-from swarmd.api.runtime.anonymous_volumes import SERVICE_LABEL, describe
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules.runtime.anonymous_volumes import SERVICE_LABEL, describe
 from tests.unit.manager.features.maintenance.paired_cluster import VOLUME, container
 from tests.unit.manager.orchestrators.cluster import State
 from workers.manager.dispatcher.messages import with_cluster_socket

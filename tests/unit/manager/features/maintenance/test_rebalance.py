@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api.lifecycle import moves
 from swarmd.common.concurrency import background
+from swarmd.rules.lifecycle import moves
 from tests.unit.manager.control_plane import State, next_release
 from tests.unit.manager.features.maintenance.cluster import web
 from tests.unit.manager.scheduler.cluster import node

@@ -3,8 +3,8 @@
 import pytest
 
 from swarmd.api import nodes
-from swarmd.api.lifecycle.moves import State
 from swarmd.api.protos.maintenance_pb2 import PlanRequest, TaskChange
+from swarmd.rules.lifecycle.moves import State
 from tests.unit.manager.control_plane import service
 from tests.unit.manager.features.maintenance.cluster import START_FIRST, STOP_FIRST, web
 

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from swarmd.api.networking import proxy_settings
 from swarmd.api.protos.proxy_pb2 import Domain
+from swarmd.rules.networking import proxy_settings
 from workers.manager.features.proxy import reachability
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 51\r\n\r\nTOKEN.account"

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import defaults
+from swarmd.rules import defaults
 from swarmd.security import join_tokens
 from swarmd.security.certificates import encode_issuer, parse_chain
 from swarmd.security.root_ca import RootCA, digest

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api.scheduling import resources
+from swarmd.rules.scheduling import resources
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.objects import builders, store_helpers

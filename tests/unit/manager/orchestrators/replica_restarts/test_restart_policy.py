@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from swarmd import api
 from swarmd.api import services, tasks, times
-from swarmd.api.lifecycle import task_restarts
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.lifecycle import task_restarts
 from tests.support.objects import builders
 from workers.manager.orchestrators.replica_restarts import restart_policy
 from workers.manager.orchestrators.replica_restarts.restart_policy import Restart

@@ -4,8 +4,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.runtime import task_logs
-from swarmd.api.settings import kinds
+from swarmd.rules.runtime import task_logs
+from swarmd.rules.settings import kinds
 from tests.unit.manager.relays.log_broker.harness import DOWN, Agent, BrokerHarness, run_pending
 from workers.manager.relays.log_broker.server import ORDER_TIMEOUT_SECONDS, RESPONSE_TIMEOUT_SECONDS
 from workers.manager.relays.log_broker.subscriptions import IncompleteError

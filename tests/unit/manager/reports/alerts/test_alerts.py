@@ -8,16 +8,17 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import conditions, labels, tasks, times
+from swarmd.api import conditions, tasks, times
 from swarmd.api.conditions import NodeCondition
-from swarmd.api.jobs import runs
-from swarmd.api.lifecycle import stopping
 from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
 from swarmd.api.protos.node_loss_pb2 import Pause
-from swarmd.api.releases import canaries
-from swarmd.api.scheduling import node_problems
-from swarmd.api.scheduling.node_problems import ProblemKind
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules import labels
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.releases import canaries
+from swarmd.rules.scheduling import node_problems
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from tests.support.objects import builders
 from tests.support.objects.store_helpers import add, edit
 from tests.unit.manager.reports.alerts.cluster import Cluster, new_node, new_service

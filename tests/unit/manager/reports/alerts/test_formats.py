@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from swarmd.api.protos.alerts_pb2 import Alert
-from swarmd.api.settings.cluster_settings import AlertFormat
+from swarmd.rules.settings.cluster_settings import AlertFormat
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.paths import ROOT

@@ -9,7 +9,7 @@ import psutil
 import pytest
 
 from swarmd.api.protos.alerts_pb2 import Alert
-from swarmd.api.settings.cluster_settings import AlertFormat
+from swarmd.rules.settings.cluster_settings import AlertFormat
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.nodes.cluster import wait

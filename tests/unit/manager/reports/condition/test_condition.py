@@ -8,8 +8,8 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.backup_pb2 import TakeBackupRequest
 from swarmd.api.protos.condition_pb2 import GetConditionRequest, GetConditionResponse
-from swarmd.api.scheduling.vitals import Vitals
-from swarmd.api.settings import kinds
+from swarmd.rules.scheduling.vitals import Vitals
+from swarmd.rules.settings import kinds
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.objects import builders

@@ -10,8 +10,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import conditions, times
-from swarmd.api.lifecycle import memory_restarts
 from swarmd.api.protos.journal_pb2 import ListJournalRequest, WatchJournalRequest
+from swarmd.rules.lifecycle import memory_restarts
 from swarmd.store import WriteTx
 from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State

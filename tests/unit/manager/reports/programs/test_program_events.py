@@ -5,10 +5,10 @@ from random import Random
 import pytest
 
 from swarmd.api import times
-from swarmd.api.lifecycle import memory_restarts, switching
 from swarmd.api.protos.programs_pb2 import OutputLine
-from swarmd.api.replicas.summary import Summary
 from swarmd.common.concurrency import background
+from swarmd.rules.lifecycle import memory_restarts, switching
+from swarmd.rules.replicas.summary import Summary
 from tests.unit.manager.deployments.stacks import Stacks, member, migration, report
 from workers.manager.common.facts import facts_of
 from workers.manager.relays.log_tails import likely_cause

@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.api.networking import endpoints, listening
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.networking import endpoints, listening
 from swarmd.state import engine_bridges
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.dns_scope import container_dns_client

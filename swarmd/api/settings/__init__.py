@@ -1,1 +1,0 @@
-"""The options that swarmd adds to services and clusters, and the releases that support them."""

@@ -1,0 +1,75 @@
+"""The spec changes of the `stop` and `start` commands, which must not repeat a migration.
+
+A migration is a job, or a service that `is_awaited` by another one until it has completed.
+"""
+
+from collections.abc import Collection
+
+from swarmd import api
+from swarmd.api import services, tasks
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import dependencies, stopping
+from swarmd.rules.settings import options
+
+
+def to_stop(
+    service: api.Service, service_tasks: Collection[api.Task], *, is_awaited: bool
+) -> api.ServiceSpec | None:
+    """Return the stopped spec, or None if the service is stopped or will never run by itself."""
+    has_finished = runs.is_finished_job(service, service_tasks) or (
+        is_awaited and _has_completed(service, service_tasks)
+    )
+    if has_finished and not options.of_service(service.spec).run_at_boot:
+        return None  # starting it would run it again
+    return None if stopping.is_stopped(service.spec) else stopping.stopped(service.spec)
+
+
+def describe_completed(service: api.Service) -> str:
+    """Return the text that follows the name of a service for which `to_start` has no spec."""
+    name = service.spec.annotations.name
+    command = (
+        f"swarmctl service run {name}" if services.is_job(service) else f"swarmd restart {name}"
+    )
+    return f"has already completed: `{command}` runs it again"
+
+
+def to_start(
+    service: api.Service,
+    service_tasks: Collection[api.Task],
+    *,
+    is_awaited: bool,
+    is_named: bool = False,
+) -> api.ServiceSpec | None:
+    """Return the spec with which the service runs, or None for a completed migration.
+
+    A service that `is_named` gets at least one replica, and runs again if it would at boot.
+    """
+    if stopping.is_off(service.spec):
+        spec = stopping.started(service.spec)
+        if is_named and stopping.is_off(spec):
+            spec.replicated.replicas = 1
+        return spec
+    if (is_awaited or services.is_job(service)) and _has_completed(service, service_tasks):
+        repeats = services.is_job(service) and options.of_service(service.spec).run_at_boot
+        return forced(service.spec) if is_named and repeats else None
+    return forced(service.spec) if runs.is_finished_job(service, service_tasks) else service.spec
+
+
+def is_starting(service: api.Service, service_tasks: Collection[api.Task]) -> bool:
+    """Return whether a replica of a service that is not a job should run, and does not yet."""
+    wanted = filter(tasks.is_wanted, service_tasks)
+    return not services.is_job(service) and not all(map(tasks.is_running, wanted))
+
+
+def forced(spec: api.ServiceSpec) -> api.ServiceSpec:
+    """Return a copy of the spec that replaces all tasks."""
+    result = api.ServiceSpec()
+    result.CopyFrom(spec)
+    result.task.force_update = (spec.task.force_update + 1) % (1 << 64)
+    return result
+
+
+def _has_completed(service: api.Service, service_tasks: Collection[api.Task]) -> bool:
+    if runs.has_schedule(service) or any(map(tasks.is_wanted, service_tasks)):
+        return False
+    return dependencies.is_met(dependencies.Condition.COMPLETED, service, service_tasks)

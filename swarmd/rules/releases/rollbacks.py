@@ -1,0 +1,112 @@
+"""Choose the target of a service's rollback."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from swarmd import api
+from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote
+from swarmd.errors import FailedPreconditionError
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.releases import canaries, revisions, spec_diff
+
+_ROLLBACKS: Final = (
+    RevisionNote.ROLLBACK,
+    RevisionNote.AUTOMATIC_ROLLBACK,
+    RevisionNote.STACK_ROLLBACK,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """What a rollback returns to."""
+
+    spec: api.ServiceSpec
+    number: int = 0
+    """The revision, or 0 if there is no history."""
+    is_previous: bool = True
+    """Whether it is the previous spec, which Docker's rollback restores with its replica count."""
+    nothing_to_undo: str = ""
+    """The explanation, if a failed release has already been rolled back."""
+
+    @property
+    def name(self) -> str:
+        return f"revision {self.number}" if self.number else "its previous spec"
+
+    def changes(self, service: api.Service) -> list[spec_diff.Difference]:
+        if self.is_previous:
+            return spec_diff.compare(stopping.started(service.spec), stopping.started(self.spec))
+        return revisions.changes(service.spec, self.spec)
+
+
+def choose(
+    service: api.Service,
+    history: Sequence[Revision],
+    as_restored: Callable[[Revision], Revision] | None = None,
+    *,
+    is_deployed: bool = False,
+) -> Target:
+    """Return the newest revision that has not failed, and whose restoration changes something.
+
+    A canary returns to the release of the other replicas, and a paused rollback keeps its target.
+    The leader passes `as_restored`, because only it knows which secrets a restoration keeps, and
+    whether the last change `is_deployed` from a file.
+    """
+    name, has_previous = service.spec.annotations.name, service.HasField("previous_spec")
+    previous = _previous_revision(service, history)
+    if len(history) <= 1 or (has_previous and previous is None):  # the last change was not recorded
+        if not has_previous:
+            raise FailedPreconditionError(f"service {name} has no previous spec to roll back to")
+        return Target(service.previous_spec)
+    if previous and canaries.is_active(service):
+        return Target(service.previous_spec, previous.number)
+    if service.update_status.state == api.UpdateStatus.ROLLBACK_PAUSED:
+        same = [item for item in history if revisions.is_same(item.spec, service.spec)]
+        if not all(item.failed for item in same[:-1]):
+            return Target(service.spec, same[-2].number, is_previous=False)
+    good = [item for item in history[:-1] if not item.failed]
+    restored = map(as_restored, good) if as_restored else good
+    others = [item for item in restored if not revisions.is_same(item.spec, service.spec)]
+    is_at_last_good = bool(good) and not (others and others[-1].number == good[-1].number)
+    is_undone = is_at_last_good and history[-1].note.cause in _ROLLBACKS
+    if is_undone:
+        text = (
+            f"{name} has already been rolled back, so it stays at revision {history[-1].number};"
+            f" to go further back, {_advice(name, *(item.number for item in others[-1:]))}"
+        )
+        return Target(service.spec, good[-1].number, nothing_to_undo=text)
+    is_rotated = is_at_last_good and not revisions.is_same(good[-1].spec, service.spec)
+    if is_rotated and (is_deployed or not others):  # It would undo an earlier release, or nothing.
+        further = f", or {_advice(name, others[-1].number)}" if others else ""
+        raise FailedPreconditionError(
+            f"the last change of {name} only replaced a secret, which a rollback keeps: set the"
+            f" secret's old value again{further}"
+        )
+    if not others:
+        raise FailedPreconditionError(
+            f"service {name} has no earlier revision that worked: {_advice(name)}"
+        )
+    target = others[-1]
+    is_previous = target == previous
+    return Target(service.previous_spec if is_previous else target.spec, target.number, is_previous)
+
+
+def check_previous(service: api.Service, history: Sequence[Revision]) -> None:
+    """Raise if Docker's rollback, which names no revision, would return to one that has failed."""
+    previous, name = _previous_revision(service, history), service.spec.annotations.name
+    if previous and previous.failed and previous is not history[-1]:
+        raise FailedPreconditionError(
+            f"cannot roll back service {name}: its previous spec is revision {previous.number},"
+            f" which has failed; {_advice(name)}"
+        )
+
+
+def _previous_revision(service: api.Service, history: Sequence[Revision]) -> Revision | None:
+    return next(
+        (item for item in reversed(history) if revisions.is_same(item.spec, service.previous_spec)),
+        None,
+    )
+
+
+def _advice(name: str, number: object = "REVISION") -> str:
+    return f"see `swarmctl service history {name}` and run `swarmd rollback --to {number} {name}`"

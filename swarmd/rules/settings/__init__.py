@@ -1,0 +1,1 @@
+"""The options that swarmd adds to services and clusters."""
