@@ -1,13 +1,20 @@
 """The current code opens the state directory and the backup of every release."""
 
+import contextlib
+import os
+import signal
 from collections.abc import Iterator
+from xmlrpc.client import ServerProxy
 
 import pytest
+from supervisor.xmlrpc import SupervisorTransport
 
+from swarmd.api.task_labels import TaskLabel
 from tests.stored_data import differences, snapshots
 from tests.stored_data.differences import check_changes, name_of
 from tests.stored_data.server import Server, create_server, dump, run_swarmd, unpack
 from tests.stored_data.snapshots import DOMAIN, Objects, Record, is_since
+from tests.support.nodes.cluster import wait
 from tests.support.nodes.unix_users import User
 from tests.support.servers.acme import Client
 from tests.support.versions.releases import RELEASES
@@ -37,8 +44,12 @@ def test_state_directory_starts(server, version):
     server.run()
 
     check_programs(server, record, record.state)
-    changes = differences.by_start(version)
-    check_changes(record.state, dump(server.state_dir), changes)
+    objects = dump(server.state_dir)
+    check_changes(record.state, objects, differences.by_start(version))
+    description = objects["node"][server.id]["description"]
+    assert description["engine"]["labels"]["purpose"] == "test"  # a saved option of `swarmd start`
+    if is_since(version, "0.7.0"):
+        assert "outages" not in description  # The stop was recorded as a clean one.
     assert "sees release 1 " in server.succeed("service", "logs", "shop_web")
     if is_since(version, "0.3.0"):
         assert server.succeed("service", "logs", "--raw", "retired") == "sees its last day\n"
@@ -46,7 +57,8 @@ def test_state_directory_starts(server, version):
         assert history.split() == ["create", "update"]
     if is_since(version, "0.6.0"):  # Earlier versions read the same file differently.
         plan = deploy(server, "--dry-run")
-        assert [line for line in plan.splitlines() if not line.startswith("Unchanged")] == []
+        assert {line.split()[0] for line in plan.splitlines()} == {"Unchanged"}
+        wait(lambda: read_supervisor_states() == {"clock": "RUNNING"}, "the Supervisor API")
     check_rollback(server, version)
 
 
@@ -81,6 +93,20 @@ def test_first_format_of_env_files_is_expanded_only_by_a_deployment(server):
     assert "db:test-only" in read_output(server, "shop_app")
     server.succeed("stack", "rollback", "shop")
     assert "db:${WORD}" in read_output(server, "shop_app")
+
+
+def test_service_without_a_delay_or_a_history(server):
+    unpack("0.2.0", server.root)
+    server.run()
+    service_id = server.succeed("service", "inspect", "--format={{.ID}}", "worker").strip()
+    server.succeed("service", "update", "--detach", "--pin", "--update-monitor=1ms", "worker")
+    history = server.succeed("service", "history", "--format={{.Revision}} {{.Action}}", "worker")
+    assert history.splitlines() == ["1 not recorded", "2 update"]
+    before = server.settled(service_id)
+    os.kill(*before.values(), signal.SIGKILL)
+    running = server.wait_running(service_id, 1, exclude=before)
+    (task,) = (task for task in server.tasks(service_id) if task.id in running)
+    assert TaskLabel.RESTART_DELAY.read(task) == 0
 
 
 def test_grant_without_limits_allows_only_what_it_did(server):
@@ -129,3 +155,10 @@ def deploy(server: Server, *flags: str) -> str:
 def read_output(server: Server, name: str) -> str:
     service_id = server.succeed("service", "inspect", "--format={{.ID}}", name).strip()
     return snapshots.read_output(server, server.succeed, service_id)
+
+
+def read_supervisor_states() -> dict[str, str]:
+    transport = SupervisorTransport(serverurl=f"unix://{snapshots.HOME}/site/supervisor.sock")
+    with contextlib.suppress(OSError), ServerProxy("http://localhost", transport) as proxy:
+        return {row["name"]: row["statename"] for row in proxy.supervisor.getAllProcessInfo()}
+    return {}
