@@ -45,7 +45,7 @@ class Holder:
         signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
         try:
             self._start()
-            # A downgrade removes the gate, and the programs keep running.
+            # If the gate is removed, the programs keep running.
             while self._gate.exists and self._gate.phase not in (Phase.STOPPED, Phase.NEW):
                 if (number := self._receive(_IDLE_SECONDS)) == signal.SIGHUP:
                     self._gate.advance(Phase.RUNNING, Phase.CHECKING)

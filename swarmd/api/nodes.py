@@ -9,6 +9,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api.conditions import NodeCondition
 from swarmd.api.enums import enum_name
+from swarmd.system.versions import OLDEST_LIVE
 
 QUORUM_PLUGIN: Final = "Quorum"
 """The plugin type that advertises a node's etcd version."""
@@ -20,7 +21,7 @@ REBOOTING: Final = "swarmd.rebooting"
 """The node label that `swarmctl node roll --reboot` sets. Its value is the earlier availability."""
 _ADDED_BY_PREVIOUS: Final = "task.build"
 """A name that nodes advertise since the previous version. See `kinds.describe`."""
-OUTDATED: Final = "swarmd is older than 0.8.0, so the node gets no new tasks: upgrade it"
+OUTDATED: Final = f"swarmd is older than {OLDEST_LIVE}, so the node gets no new tasks: upgrade it"
 
 
 def is_ready(node: api.Node | None) -> bool:

@@ -99,7 +99,7 @@ def follower_version(metadata: Iterable[Any]) -> int:
 def encode_caller(caller: Caller) -> Metadata:
     """Encode the caller's identity as metadata. Empty values mean an anonymous caller.
 
-    A caller with an account is sent as anonymous, so that a leader without roles refuses the call.
+    A caller with an account is sent as anonymous, so that only its grants can allow the call.
     """
     if caller.account is not None:
         return (_FORWARDED, "true"), accounts.encode(caller.account)

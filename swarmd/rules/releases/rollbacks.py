@@ -42,15 +42,14 @@ class Target:
 def choose(
     service: api.Service,
     history: Sequence[Revision],
-    as_restored: Callable[[Revision], Revision] | None = None,
+    as_restored: Callable[[Revision], Revision],
     *,
-    is_deployed: bool = False,
+    is_deployed: bool,
 ) -> Target:
     """Return the newest revision that has not failed, and whose restoration changes something.
 
     A canary returns to the release of the other replicas, and a paused rollback keeps its target.
-    The leader passes `as_restored`, because only it knows which secrets a restoration keeps, and
-    whether the last change `is_deployed` from a file.
+    `as_restored` applies the secrets that a restoration keeps.
     """
     name, has_previous = service.spec.annotations.name, service.HasField("previous_spec")
     previous = _previous_revision(service, history)
@@ -65,11 +64,10 @@ def choose(
         if not all(item.failed for item in same[:-1]):
             return Target(service.spec, same[-2].number, is_previous=False)
     good = [item for item in history[:-1] if not item.failed]
-    restored = map(as_restored, good) if as_restored else good
+    restored = map(as_restored, good)
     others = [item for item in restored if not revisions.is_same(item.spec, service.spec)]
     is_at_last_good = bool(good) and not (others and others[-1].number == good[-1].number)
-    is_undone = is_at_last_good and history[-1].note.cause in _ROLLBACKS
-    if is_undone:
+    if is_at_last_good and history[-1].note.cause in _ROLLBACKS:
         text = (
             f"{name} has already been rolled back, so it stays at revision {history[-1].number};"
             f" to go further back, {_advice(name, *(item.number for item in others[-1:]))}"

@@ -184,7 +184,7 @@ def check_no_cycle(tx: ReadTx, spec: api.ServiceSpec) -> None:
 def _read_dependencies(spec: api.ServiceSpec) -> list[str]:
     try:
         return list(dependencies.read(spec))
-    except InvalidArgumentError:  # accepted by an older release
+    except InvalidArgumentError:  # an early release has stored it
         return []
 
 

@@ -112,7 +112,7 @@ def _next_step(
 
 
 def _read_schedule(service: api.Service | None) -> schedules.Schedule | None:
-    """Parse a job's schedule. Return None if it is invalid, as older managers allowed."""
+    """Parse a job's schedule. Return None if it is invalid, as a stored one can be."""
     if service is None or not runs.has_schedule(service):
         return None
     try:

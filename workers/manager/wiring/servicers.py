@@ -136,7 +136,7 @@ class Servicers:
                 lambda: self.status.lags,
                 lambda: artifacts.survey.at_risk,
             ),
-            GovernorApi(store, clock, rng),
+            GovernorApi(store, clock),
             MaintenanceApi(store, clock, rng),
             JournalApi(store),
             ExplainApi(store),

@@ -7,7 +7,6 @@ from swarmd.api import services
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RestoreServiceRequest
 from swarmd.errors import FailedPreconditionError
-from swarmd.rules.releases import rollbacks
 from tests.unit.manager.common.history.releases import client
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration
@@ -56,7 +55,7 @@ async def test_automatic_rollback_does_not_promote_a_canary(plane):
 
 async def test_service_does_not_return_to_an_earlier_canary(plane):
     await start_canaries(plane, 3, 4)
-    assert 2 == rollbacks.choose(plane.service(), (await plane.history()).revisions).number
+    assert 2 == (await plane.history()).rollback.number
 
 
 @pytest.mark.parametrize(
@@ -99,7 +98,7 @@ async def roll_back_stack(plane):
 
 async def roll_back_service(plane):
     service = plane.service()
-    target = rollbacks.choose(service, (await plane.history()).revisions)
+    target = (await plane.history()).rollback
     request = RestoreServiceRequest(service_id=service.id, number=target.number)
     await plane.api.RestoreService(request, client())
     return await plane.finish(await plane.begin_wait(Deployment.RESTORE))

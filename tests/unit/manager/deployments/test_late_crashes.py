@@ -5,7 +5,6 @@ import pytest
 from swarmd.api import nodes, services, tasks
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.rules import labels
-from swarmd.rules.releases import rollbacks
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration, report
 
@@ -72,7 +71,7 @@ async def test_schedule_whose_runs_have_only_failed_is_not_restored(plane):
         await plane.run(migration(1), report(version))
         await plane.wait(65)
     history = await plane.history("report")
-    assert 1 == rollbacks.choose(plane.service("report"), history.revisions).number
+    assert 1 == history.rollback.number
 
 
 @pytest.mark.parametrize("is_new", [False, True])

@@ -8,13 +8,11 @@ from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.rules import labels
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import switching
-from swarmd.rules.releases import rollbacks
 from swarmd.rules.replicas.summary import Summary
 from tests.unit.manager.common.history.releases import version_of
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration, release, report
 from workers.manager.common.facts import facts_of
-from workers.manager.common.history import service_history
 from workers.manager.deployments import program_changes
 
 AFTER_DB = {labels.DEPENDS_ON: "db=healthy"}
@@ -139,7 +137,7 @@ async def test_release_that_never_became_ready_is_no_rollback_target(plane):
     await plane.apply(member("web", 3))
     await plane.wait(30)
     service = plane.service()
-    target = rollbacks.choose(service, service_history.read(plane.store.view(), service))
+    target = (await plane.history(service.spec.annotations.name)).rollback
     assert (1, 1) == (target.number, version_of(service.previous_spec.task))
 
 

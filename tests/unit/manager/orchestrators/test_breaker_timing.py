@@ -1,7 +1,5 @@
 """The stored state of a circuit breaker, and the times of its probes."""
 
-from random import Random
-
 import pytest
 
 from swarmd.api import times
@@ -61,9 +59,7 @@ async def start_probe(cluster, web):
 
 async def resume(cluster, service_id):
     request = ResumeServiceRequest(service_id=service_id)
-    response = await GovernorApi(cluster.store, cluster.clock, Random(0)).ResumeService(
-        request, None
-    )
+    response = await GovernorApi(cluster.store, cluster.clock).ResumeService(request, None)
     await cluster.settle()
     return response.was_held, response.started
 
@@ -285,9 +281,7 @@ async def test_list_has_the_open_breakers_of_the_requested_services(cluster):
     await cluster.create(*(Breaker(id=key, state=state) for key, state in states.items()))
     for requested, expected in (([], "ac"), (["c", "x", "b"], "c"), (["c", "a"], "ac")):
         request = ListBreakersRequest(service_ids=requested)
-        response = await GovernorApi(cluster.store, cluster.clock, Random(0)).ListBreakers(
-            request, None
-        )
+        response = await GovernorApi(cluster.store, cluster.clock).ListBreakers(request, None)
         assert list(expected) == [listed.id for listed in response.breakers]
 
 

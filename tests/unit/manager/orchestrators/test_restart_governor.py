@@ -225,7 +225,7 @@ async def test_resume_starts_waiting_tasks_immediately():
         await advance_until_open(cluster, web)
         await cluster.settle()
         cluster.behaviour = keep_running
-        governor = GovernorApi(cluster.store, cluster.clock, Random(0))
+        governor = GovernorApi(cluster.store, cluster.clock)
         listed = await governor.ListBreakers(ListBreakersRequest(), None)
         assert [web.id] == [item.id for item in listed.breakers]
         reply = await governor.ResumeService(ResumeServiceRequest(service_id=web.id), None)

@@ -1,13 +1,15 @@
 """The release of a new task, a replica's past and the target of a rollback, on a real manager."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from swarmd import api
 from swarmd.api.protos.states_pb2 import ListStatesRequest
 from swarmd.errors import FailedPreconditionError
+from swarmd.rpc.rollbacks import find_target
 from swarmd.rules import labels
 from swarmd.rules.lifecycle import stopping
-from swarmd.rules.releases import rollbacks
 from tests.unit.manager.common.history.releases import client, spec
 from tests.unit.manager.deployments.stacks import AFTER_MIGRATION, member, migration, report
 from workers.manager.reports.states import StateCache, StatesApi
@@ -131,7 +133,8 @@ async def test_only_changed_services_are_computed_again(plane):
 
 
 async def target(plane, name="web"):
-    return rollbacks.choose(plane.service(name), (await plane.history(name)).revisions)
+    releases = SimpleNamespace(ListRevisions=lambda _: plane.history(name))
+    return await find_target(releases, plane.service(name))
 
 
 @pytest.mark.parametrize("name", ["web", "worker"])

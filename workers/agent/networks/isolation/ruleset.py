@@ -42,7 +42,7 @@ class Policy:
 
 
 def node_sources(nodes: Collection[FoundNode]) -> frozenset[str]:
-    """Return the valid sources of VXLAN packets, or none if the manager is too old to list them."""
+    """Return the valid sources of VXLAN packets, or none if no node has reported any."""
     sources = {source for node in nodes for source in node.source_addresses}
     return frozenset(sources | {node.host for node in nodes} if sources else ())
 

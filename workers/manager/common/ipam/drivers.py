@@ -1,7 +1,7 @@
 """Choice of overlay driver: Docker Engine's or swarmd's native one.
 
 The driver is chosen when the network gets its subnet and changes only with `swarmctl network move`.
-If both are available, Docker's is the default, for backward compatibility.
+If both are available, Docker's is the default, as in SwarmKit.
 
 Published ports need an ingress network with the same driver as the tasks, so a mixed cluster has
 two ingress networks.

@@ -46,7 +46,7 @@ def in_use(tx: ReadTx) -> set[IPv4Network]:
 def private_blocks(nodes: Iterable[api.Node]) -> set[IPv4Network]:
     """Return the private blocks that the nodes are in.
 
-    Docker Engines and older nodes do not report their blocks, so node addresses count too.
+    Docker Engines do not report their blocks, so node addresses count too.
     """
     names: set[str] = set()
     known: set[IPv4Address] = set()

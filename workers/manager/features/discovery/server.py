@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from swarmd import api
@@ -12,12 +12,10 @@ from swarmd.api.protos.discovery_pb2 import (
     FoundNetwork,
     FoundNode,
     FoundService,
-    FoundTask,
 )
 from swarmd.api.protos.discovery_pb2_grpc import DiscoveryServicer
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import Changes
-from swarmd.rules.networking import endpoints
 from swarmd.store import Committed, Deleted, Event, Select, Store, Watcher
 from workers.manager.common.guard import Guard
 from workers.manager.features.discovery import records
@@ -37,7 +35,6 @@ class DiscoveryApi(DiscoveryServicer):
         self._guard = Guard("Discovery", store)
         self._records: dict[str, Record] = {}
         self._batches: deque[Sequence[FollowResponse]] = deque(maxlen=_MAX_BATCHES)
-        self._has_unhealthy = False
         self._count = 0  # total number of batches, including discarded ones
         self._changes = Changes()
         self._started = asyncio.Event()
@@ -73,7 +70,6 @@ class DiscoveryApi(DiscoveryServicer):
         objects += [*tx.services.find(), *tx.tasks.find()]
         updates = ((obj.id, self._convert(obj)) for obj in objects)
         self._records = {key: record for key, record in updates if record is not None}
-        self._records |= self._route_unhealthy(self._records)
         self._force_resync()
         self._started.set()
         async for events in watcher:
@@ -95,7 +91,6 @@ class DiscoveryApi(DiscoveryServicer):
         if any(isinstance(event.object, api.Network) for event in changes):
             # Services that were waiting for the network are now attached to it.
             current |= {service.id: self._convert(service) for service in tx.services.find()}
-        current |= self._route_unhealthy(current)
         changed = {
             key: record for key, record in current.items() if record != self._records.get(key)
         }
@@ -112,23 +107,11 @@ class DiscoveryApi(DiscoveryServicer):
         self._count += 1
         self._changes.notify()
 
-    def _route_unhealthy(self, updates: Mapping[str, Record | None]) -> dict[str, Record]:
-        """Return the records of the unhealthy tasks, which depend on those of other replicas."""
-        if not (self._has_unhealthy or any(task.unhealthy for task in _tasks(updates))):
-            return {}
-        unhealthy = endpoints.route_unhealthy(_tasks({**self._records, **updates}))
-        self._has_unhealthy = bool(unhealthy)
-        return {task.id: task for task in unhealthy}
-
     def _force_resync(self) -> None:
         """Discard the batches, so that every subscriber receives a new snapshot."""
         self._count += len(self._batches) + 1
         self._batches.clear()
         self._changes.notify()
-
-
-def _tasks(by_id: Mapping[str, Record | None]) -> list[FoundTask]:
-    return [record for record in by_id.values() if isinstance(record, FoundTask)]
 
 
 def _build_messages(

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable
 from functools import partial
-from random import Random
 from typing import Any
 
 from swarmd import api
@@ -16,7 +15,7 @@ from swarmd.api.protos.governor_pb2 import (
 from swarmd.api.protos.governor_pb2_grpc import GovernorServicer
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
-from swarmd.errors import InvalidArgumentError, SwarmError
+from swarmd.errors import InvalidArgumentError
 from swarmd.rules.lifecycle import breakers
 from swarmd.store import ReadTx, Store, by
 from workers.manager.orchestrators import manual_starts
@@ -26,8 +25,7 @@ from workers.manager.orchestrators.replica_restarts import replacements
 class GovernorApi(GovernorServicer):
     """Handlers that read and update the store. The orchestrators react to their changes."""
 
-    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
-        self._rng = rng
+    def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
         self._clock = clock
 
@@ -48,8 +46,6 @@ class GovernorApi(GovernorServicer):
     ) -> ResumeServiceResponse:
         if not request.service_id:
             raise InvalidArgumentError("service_id is required")
-        if request.start_over and (service := self._store.view().services.get(request.service_id)):
-            return await self._start_over(service)
         was_held = await self._store.update(
             partial(manual_starts.release, service_id=request.service_id)
         )
@@ -61,14 +57,6 @@ class GovernorApi(GovernorServicer):
         started = await self._store.batch(changes)
         count = sum(isinstance(result, api.Task) for result in started)
         return ResumeServiceResponse(was_held=was_held, started=count)
-
-    async def _start_over(self, service: api.Service) -> ResumeServiceResponse:
-        down = manual_starts.find_down(self._store.view(), service)
-        start = partial(manual_starts.start, now=self._clock.now(), rng=self._rng)
-        for result in await self._store.batch([partial(start, seen=task) for task in down]):
-            if isinstance(result, SwarmError):
-                raise result
-        return ResumeServiceResponse(started=len(down))
 
 
 def find_delayed_tasks(tx: ReadTx, service_id: str) -> list[str]:

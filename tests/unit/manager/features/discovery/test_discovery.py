@@ -204,7 +204,7 @@ async def test_large_snapshot_is_split_into_messages(harness, monkeypatch):
     assert (1, 25) == (subscriber.complete, len(subscriber.records))
 
 
-async def test_starting_tasks_are_hidden_from_older_nodes(harness):
+async def test_starting_tasks_have_their_own_list(harness):
     front, web = network(), builders.service("web")
     starting, delayed = running_task(web, 1, front), running_task(web, 2, front)
     starting.status.state = api.TaskState.STARTING
@@ -230,22 +230,6 @@ async def test_task_record_includes_names(harness, hostname, expected):
     await harness.add("tasks", task)
     subscriber = await harness.follow()
     assert [f"web.1.{task.id}", *expected, "c" * 12] == subscriber.records[task.id].names
-
-
-async def test_older_nodes_route_to_unhealthy_tasks_only_if_all_are_unhealthy(harness):
-    front, web = network(), builders.service("web")
-    first, second = (running_task(web, slot, front) for slot in (1, 2))
-    conditions.set_unhealthy(first.status, True)
-    await harness.add("tasks", first, second)
-    subscriber = await harness.follow()
-    assert {second.id} == subscriber.records.keys()
-    await harness.change("tasks", second.id, status=first.status)
-    await subscriber.receive()
-    assert {first.id, second.id} == subscriber.records.keys()
-    await harness.pause()
-    await harness.change("tasks", first.id, status=api.TaskStatus(message="started"))
-    await subscriber.receive()
-    assert {first.id} == subscriber.records.keys()
 
 
 @pytest.mark.parametrize(
