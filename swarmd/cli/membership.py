@@ -21,13 +21,7 @@ from swarmd.cli import local_holdings, preflight
 from swarmd.cli import supervisord as sv
 from swarmd.cli.containers import clean_up_containers, remove_networks
 from swarmd.cli.join_settings import JoinSettings
-from swarmd.cli.lifecycle import (
-    report_errors,
-    start_node,
-    stop_node,
-    stop_supervisords,
-    stop_tasks,
-)
+from swarmd.cli.lifecycle import report_errors, start_node, stop_node, stop_supervisords, stop_tasks
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.node_selection import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.cli.options import environment, node_config, node_options, source_warnings

@@ -12,13 +12,7 @@ import click
 from swarmd.ctl.json_messages import Fields, ListProgramsResponse
 from swarmd.ctl.output.table import printable_text
 from swarmd.ctl.settings import Settings, current_settings
-from swarmd.errors import (
-    ExitStatus,
-    Status,
-    SwarmError,
-    UnavailableError,
-    UnknownNameError,
-)
+from swarmd.errors import ExitStatus, Status, SwarmError, UnavailableError, UnknownNameError
 from swarmd.rpc import local_socket
 from swarmd.rpc.unsupported import missing_call_error
 

@@ -14,12 +14,7 @@ from typing import Final, Self
 
 from swarmd.common import logs
 from swarmd.common.clock import Clock
-from swarmd.config import (
-    ENGINE_API_SOCKET,
-    NodeConfig,
-    engine_api_sockets,
-    user_socket,
-)
+from swarmd.config import ENGINE_API_SOCKET, NodeConfig, engine_api_sockets, user_socket
 from swarmd.errors import CannotBootError
 from swarmd.rpc.socket_files import RETRY_SECONDS, restore_mode, wait_deleted
 from swarmd.rpc.sockets import (

@@ -8,12 +8,7 @@ from typing import Final, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
-from swarmd.errors import (
-    ResourceExhaustedError,
-    Status,
-    SwarmError,
-    UnimplementedError,
-)
+from swarmd.errors import ResourceExhaustedError, Status, SwarmError, UnimplementedError
 from swarmd.rpc import headers
 from swarmd.rpc.budgets import CLIENT_STREAMING, SMALL_CALL_BYTES, Account
 from swarmd.rpc.errors import MANAGER_STOPPED, to_status

@@ -16,13 +16,7 @@ from grpc import StatusCode, aio
 from swarmd.api.protos.node_calls_pb2 import CallFrame
 from swarmd.api.protos.node_calls_pb2_grpc import NodeCallsStub
 from swarmd.common.concurrency import OwnedTasks, time_limit
-from swarmd.errors import (
-    InvalidArgumentError,
-    Status,
-    SwarmError,
-    TooLargeError,
-    UnavailableError,
-)
+from swarmd.errors import InvalidArgumentError, Status, SwarmError, TooLargeError, UnavailableError
 from swarmd.rpc.errors import from_rpc_error, from_status, is_status_lost
 
 MAX_MESSAGE_BYTES: Final = 1 << 20

@@ -12,12 +12,7 @@ from supervisor.medusa.asyncore_25 import ExitNow
 
 from swarmd import __version__
 from swarmd.ctl.supervisord import log_files, unit_settings
-from swarmd.ctl.supervisord.settings import (
-    PASSWORD_VARIABLE,
-    SERVICE,
-    EndpointSettings,
-    find_user,
-)
+from swarmd.ctl.supervisord.settings import PASSWORD_VARIABLE, SERVICE, EndpointSettings, find_user
 from swarmd.ctl.supervisord.source import Options
 from swarmd.errors import SwarmError
 from swarmd.state.mirror import read_report

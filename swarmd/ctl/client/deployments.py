@@ -15,12 +15,7 @@ from swarmd.ctl.connection_errors import ReconnectError
 from swarmd.ctl.deployment_calls import DeploymentCalls
 from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable
-from swarmd.errors import (
-    FailedPreconditionError,
-    InvalidArgumentError,
-    NotFoundError,
-    SwarmError,
-)
+from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError, SwarmError
 from swarmd.rpc.limits import MAX_DEPLOYMENT_BYTES
 from swarmd.rpc.lists import get_status_name
 from swarmd.rpc.unsupported import joining_error

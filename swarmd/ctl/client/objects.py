@@ -8,12 +8,7 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.ctl.client.connection import Control
-from swarmd.errors import (
-    InvalidArgumentError,
-    OutOfSequenceError,
-    Status,
-    SwarmError,
-)
+from swarmd.errors import InvalidArgumentError, OutOfSequenceError, Status, SwarmError
 from swarmd.rpc.errors import from_rpc_error
 
 Reporter = Callable[[str], object]

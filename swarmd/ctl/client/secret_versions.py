@@ -8,11 +8,7 @@ from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import display_name, list_all, list_labelled, list_named, resolve
 from swarmd.errors import AlreadyExistsError, InvalidArgumentError, NotFoundError
 from swarmd.rules.labels import VERSION_OF
-from swarmd.rules.releases.payload_versions import (
-    base_name,
-    next_version,
-    version_number,
-)
+from swarmd.rules.releases.payload_versions import base_name, next_version, version_number
 
 
 async def latest_versions(control: Control, kind: str, names: Iterable[str]) -> dict[str, Any]:

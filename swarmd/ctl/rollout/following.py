@@ -12,12 +12,7 @@ from swarmd import api
 from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.deployments import (
-    NO_LIMIT_SECONDS,
-    Calls,
-    start_deployment,
-    start_operation,
-)
+from swarmd.ctl.client.deployments import NO_LIMIT_SECONDS, Calls, start_deployment, start_operation
 from swarmd.ctl.client.reconnection import optional
 from swarmd.ctl.client.resolve import list_named
 from swarmd.ctl.rollout import reporting as output

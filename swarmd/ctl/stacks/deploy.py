@@ -25,10 +25,7 @@ from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.stacks import local_engine, local_images
-from swarmd.errors import (
-    InvalidArgumentError,
-    NotFoundError,
-)
+from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.rules import grants
 from swarmd.rules.labels import (
     FILES_NODE,

@@ -38,11 +38,7 @@ from swarmd.rpc.channel import JoinDialer, dial_to_join, fetch_root
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.tunnel import Tunnels
 from swarmd.security import join_tokens
-from swarmd.security.certificates import (
-    BadCertificateError,
-    NodeCertificates,
-    new_request,
-)
+from swarmd.security.certificates import BadCertificateError, NodeCertificates, new_request
 from swarmd.security.identity import MANAGER
 from swarmd.security.join_tokens import JoinToken
 from swarmd.security.rejoin import (

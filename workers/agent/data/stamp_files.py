@@ -13,11 +13,7 @@ from weakref import WeakValueDictionary
 
 from swarmd.api.protos.data_pb2 import DataStamp
 from swarmd.rules.runtime import data_stamps
-from swarmd.state.state_dir import (
-    make_directory,
-    remove_file,
-    replace_file,
-)
+from swarmd.state.state_dir import make_directory, remove_file, replace_file
 
 _FILE_BYTES: Final = 160  # less than a sector, and constant, so that it can be overwritten
 _LOCKS: Final[WeakValueDictionary[Path, "threading.RLock"]] = WeakValueDictionary()

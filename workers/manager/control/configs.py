@@ -2,12 +2,7 @@
 
 from swarmd import api
 from swarmd.common import ids
-from swarmd.errors import (
-    AlreadyExistsError,
-    InvalidArgumentError,
-    NameConflictError,
-    NotFoundError,
-)
+from swarmd.errors import AlreadyExistsError, InvalidArgumentError, NameConflictError, NotFoundError
 from swarmd.store import WriteTx, by
 from workers.manager.control import filters, names, payloads
 from workers.manager.control.handlers import Context, Handlers, MissingError, invalid_argument

@@ -38,17 +38,11 @@ from workers.manager.common.history import (
     verdict,
 )
 from workers.manager.common.placement import unfinished_updates
-from workers.manager.control import (
-    canary_rules,
-    env_formats,
-    spec_checks,
-)
+from workers.manager.control import canary_rules, env_formats, spec_checks
 from workers.manager.control.access import restores
 from workers.manager.control.access.permissions import Permissions
 from workers.manager.control.handlers import Context
-from workers.manager.control.service_checks import (
-    check_service_spec,
-)
+from workers.manager.control.service_checks import check_service_spec
 
 _SERVICE_OVERHEAD_BYTES: Final = 1_024  # reserved for fields other than the specs
 _State = api.UpdateStatus.UpdateState

@@ -14,9 +14,7 @@ from workers.manager.common.facts import facts_of
 from workers.manager.common.history import record_removal
 from workers.manager.control import env_formats, filters, service_writes
 from workers.manager.control.handlers import Context, Handlers, invalid_argument
-from workers.manager.control.service_checks import (
-    check_service_spec,
-)
+from workers.manager.control.service_checks import check_service_spec
 from workers.manager.control.service_writes import get_service
 
 

@@ -6,9 +6,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api.protos.deployments_pb2 import (
-    Deployment,
-)
+from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
 from swarmd.rules.lifecycle import switching
 from swarmd.rules.releases import canaries, deployments, revisions

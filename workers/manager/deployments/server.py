@@ -15,12 +15,7 @@ from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.deployments_pb2_grpc import DeploymentsServicer
 from swarmd.common.clock import Clock
-from swarmd.errors import (
-    FailedPreconditionError,
-    InvalidArgumentError,
-    NotFoundError,
-    SwarmError,
-)
+from swarmd.errors import FailedPreconditionError, InvalidArgumentError, NotFoundError, SwarmError
 from swarmd.rules.releases import deployments
 from swarmd.rules.releases.verdicts import Verdict
 from swarmd.store import ReadTx, Select, Store, WatchOverflowError, WriteTx

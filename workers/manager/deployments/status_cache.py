@@ -7,10 +7,7 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.rules.releases import deployments
 from swarmd.rules.releases.verdicts import Verdict
 from swarmd.store import ReadTx, by
-from workers.manager.deployments.statuses import (
-    Status,
-    get_status,
-)
+from workers.manager.deployments.statuses import Status, get_status
 
 _RECHECK_SECONDS: Final = 1.0
 

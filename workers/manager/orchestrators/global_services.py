@@ -15,16 +15,7 @@ from swarmd.rules.lifecycle.moves import find_pair
 from swarmd.rules.releases import canaries
 from swarmd.rules.scheduling import pairs
 from swarmd.rules.settings import options
-from swarmd.store import (
-    AnyChange,
-    Deleted,
-    ReadTx,
-    Select,
-    Store,
-    WriteTx,
-    by,
-    get_cluster,
-)
+from swarmd.store import AnyChange, Deleted, ReadTx, Select, Store, WriteTx, by, get_cluster
 from workers.manager.common import slots
 from workers.manager.common.loop import Change, Loop
 from workers.manager.common.placement import fit, hosts

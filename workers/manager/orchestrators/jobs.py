@@ -14,14 +14,7 @@ from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.common import ids
 from swarmd.rules.jobs import runs
-from swarmd.store import (
-    AnyChange,
-    ReadTx,
-    Select,
-    Updated,
-    by,
-    get_cluster,
-)
+from swarmd.store import AnyChange, ReadTx, Select, Updated, by, get_cluster
 from workers.manager.common import slots
 from workers.manager.common.loop import Change
 from workers.manager.common.placement import affinity, exclusive

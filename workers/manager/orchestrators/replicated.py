@@ -12,16 +12,7 @@ from swarmd.common import ids
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import iter_cooperatively
 from swarmd.common.logs import fields, get_logger
-from swarmd.store import (
-    AnyChange,
-    Deleted,
-    ReadTx,
-    Select,
-    Store,
-    WriteTx,
-    by,
-    get_cluster,
-)
+from swarmd.store import AnyChange, Deleted, ReadTx, Select, Store, WriteTx, by, get_cluster
 from workers.manager.common import slots
 from workers.manager.common.loop import Change
 from workers.manager.common.placement import affinity

@@ -7,10 +7,7 @@ import click
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.completion import name_arguments
-from swarmd.ctl.logs.streaming import (
-    logs_options,
-    show_logs,
-)
+from swarmd.ctl.logs.streaming import logs_options, show_logs
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl service logs --follow --tail 20 web")

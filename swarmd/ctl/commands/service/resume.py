@@ -2,9 +2,7 @@
 
 import click
 
-from swarmd.api.protos.governor_pb2 import (
-    ResumeServiceRequest,
-)
+from swarmd.api.protos.governor_pb2 import ResumeServiceRequest
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import resolve
 from swarmd.ctl.command_line.click_extensions import SwarmCommand

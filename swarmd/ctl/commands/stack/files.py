@@ -36,9 +36,7 @@ from swarmd.ctl.stacks import (
     readings,
     rollout,
 )
-from swarmd.ctl.stacks.deploy import (
-    DeploySettings,
-)
+from swarmd.ctl.stacks.deploy import DeploySettings
 from swarmd.ctl.stacks.sources import Sources, as_text
 from swarmd.ctl.supervisord import detection
 from swarmd.ctl.values import Strings, flatten

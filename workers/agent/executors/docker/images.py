@@ -22,12 +22,7 @@ from swarmd.features.artifacts.limits import NoSpaceError
 from workers.agent.executors.docker.container import is_image_id
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.stream import json_lines
-from workers.agent.executors.errors import (
-    ExecutorError,
-    GoneError,
-    RejectedError,
-    TemporaryError,
-)
+from workers.agent.executors.errors import ExecutorError, GoneError, RejectedError, TemporaryError
 
 log = get_logger(__name__)
 

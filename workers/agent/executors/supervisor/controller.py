@@ -4,13 +4,7 @@ import asyncio
 import contextlib
 import os
 import signal
-from collections.abc import (
-    AsyncIterator,
-    Awaitable,
-    Callable,
-    Collection,
-    Coroutine,
-)
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -39,20 +33,12 @@ from workers.agent.executors.errors import (
 from workers.agent.executors.exec import ExecProcess
 from workers.agent.executors.health import Health, HealthCheck
 from workers.agent.executors.path_calls import HungPathError
-from workers.agent.executors.supervisor import (
-    main_process,
-    output,
-    program,
-    survivors,
-)
+from workers.agent.executors.supervisor import main_process, output, program, survivors
 from workers.agent.executors.supervisor.checks import Checks
 from workers.agent.executors.supervisor.credentials import TaskCredentials
 from workers.agent.executors.supervisor.leftovers import instance_id
 from workers.agent.executors.supervisor.link import Link
-from workers.agent.executors.supervisor.messages import (
-    RESTARTED,
-    ProgramStatus,
-)
+from workers.agent.executors.supervisor.messages import RESTARTED, ProgramStatus
 from workers.agent.executors.supervisor.planner import Plan, Planner
 from workers.agent.executors.supervisor.task_files import TaskFiles
 from workers.agent.executors.supervisor.task_network import TaskNetwork

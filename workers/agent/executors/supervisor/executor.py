@@ -19,10 +19,7 @@ from swarmd.rules.scheduling.node_problems import PENDING_RESTART, ProblemKind
 from swarmd.state import supervisords
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.dynamic_ports import DynamicPorts
-from swarmd.state.state_dir import (
-    StateDir,
-    make_socket_directory,
-)
+from swarmd.state.state_dir import StateDir, make_socket_directory
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.common.problems import Problems
 from workers.agent.executors import Dependencies
@@ -37,9 +34,7 @@ from workers.agent.executors.supervisor.host import ProcessHost
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.messages import HeldSocket, ProgramStatus
 from workers.agent.executors.supervisor.planner import Planner
-from workers.agent.executors.supervisor.rpc import (
-    SupervisorClient,
-)
+from workers.agent.executors.supervisor.rpc import SupervisorClient
 from workers.agent.executors.supervisor.task_network import TaskNetwork
 from workers.agent.executors.templates import expand_spec
 

@@ -3,10 +3,7 @@
 import asyncio
 import contextlib
 import os
-from collections.abc import (
-    Callable,
-    Sequence,
-)
+from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, replace
 from functools import partial
@@ -27,10 +24,7 @@ from swarmd.state.task_dirs import TaskDirs
 from swarmd.state.unit_view import UnitView
 from swarmd.system.sandbox.mount_plan import host_path
 from workers.agent.executors import MountedVolume
-from workers.agent.executors.errors import (
-    GoneError,
-    TemporaryError,
-)
+from workers.agent.executors.errors import GoneError, TemporaryError
 from workers.agent.executors.exec import ExecProcess
 from workers.agent.executors.health import HealthCheck
 from workers.agent.executors.path_calls import STALL_SECONDS, TaskCalls, shared

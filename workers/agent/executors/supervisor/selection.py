@@ -25,11 +25,7 @@ from workers.agent.common.problems import Problems
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.supervisor import holders, private_supervisord
 from workers.agent.executors.supervisor.holders import Copy, Holder
-from workers.agent.executors.supervisor.rpc import (
-    NoPluginError,
-    SupervisorClient,
-    UnreachableError,
-)
+from workers.agent.executors.supervisor.rpc import NoPluginError, SupervisorClient, UnreachableError
 
 log = get_logger(__name__)
 

@@ -17,12 +17,7 @@ from swarmd.common.concurrency import Watched, background, cancel_and_wait, time
 from swarmd.common.logs import fields, get_logger
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.networks.host import NetworkHost
-from workers.agent.networks.ingress import (
-    plan,
-    port_conflicts,
-    readiness,
-    ruleset,
-)
+from workers.agent.networks.ingress import plan, port_conflicts, readiness, ruleset
 from workers.agent.networks.ingress.balancer import Balancer
 from workers.agent.networks.ingress.blocked_peers import BlockedPeers
 from workers.agent.networks.ingress.conntrack_timeouts import ConntrackTimeouts

@@ -12,11 +12,7 @@ from swarmd.common.logs import fields, get_logger
 from swarmd.rules.networking import endpoints, listening
 from swarmd.system.network.socket_owners import Owner, find_owners
 from workers.agent.executors.supervisor.isolation import is_isolated_by_choice
-from workers.agent.networks.ingress.listeners import (
-    ANY_ADDRESS,
-    Listener,
-    list_listeners,
-)
+from workers.agent.networks.ingress.listeners import ANY_ADDRESS, Listener, list_listeners
 from workers.agent.networks.ingress.plan import Conflicts, PortKey, PublishedPort, Rival
 
 log = get_logger(__name__)

@@ -23,11 +23,7 @@ from swarmd.api.protos.maintenance_pb2 import (
 )
 from swarmd.api.protos.maintenance_pb2_grpc import MaintenanceServicer
 from swarmd.common.clock import Clock
-from swarmd.errors import (
-    InvalidArgumentError,
-    NotFoundError,
-    PermissionDeniedError,
-)
+from swarmd.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
 from swarmd.rpc.authorize import get_caller
 from swarmd.rules.lifecycle.moves import Reason
 from swarmd.security.identity import MANAGER

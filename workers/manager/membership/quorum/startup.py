@@ -26,11 +26,7 @@ from swarmd.system.etcd_program import require_etcd
 from swarmd.system.files.flushing import flush
 from workers.manager.membership.quorum.addresses import AddressBook
 from workers.manager.membership.quorum.disk import check_disk_space
-from workers.manager.membership.quorum.joining import (
-    DemotedError,
-    NotMemberError,
-    join_quorum,
-)
+from workers.manager.membership.quorum.joining import DemotedError, NotMemberError, join_quorum
 from workers.manager.membership.quorum.leaving import become_worker, discard_membership
 from workers.manager.membership.quorum.waiting import StandbyServer
 

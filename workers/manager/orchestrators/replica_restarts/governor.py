@@ -18,17 +18,7 @@ from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from swarmd.rules.lifecycle import breakers
 from swarmd.rules.lifecycle.task_restarts import max_delay
-from swarmd.store import (
-    AnyChange,
-    Created,
-    Deleted,
-    ReadTx,
-    Select,
-    Store,
-    Updated,
-    WriteTx,
-    by,
-)
+from swarmd.store import AnyChange, Created, Deleted, ReadTx, Select, Store, Updated, WriteTx, by
 from workers.manager.common import slots
 from workers.manager.common.loop import Change, TimedLoop
 from workers.manager.common.placement import affinity

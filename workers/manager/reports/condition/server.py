@@ -8,11 +8,7 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import nodes, times
 from swarmd.api.protos.artifacts_pb2 import UploadStatus
-from swarmd.api.protos.condition_pb2 import (
-    GetConditionRequest,
-    GetConditionResponse,
-    NodeCondition,
-)
+from swarmd.api.protos.condition_pb2 import GetConditionRequest, GetConditionResponse, NodeCondition
 from swarmd.api.protos.condition_pb2_grpc import ConditionServicer
 from swarmd.common.clock import Clock
 from swarmd.rules.lifecycle import node_loss

@@ -22,11 +22,7 @@ from supervisor.xmlrpc import Faults, RPCError
 
 import swarmd
 from workers.agent.executors.supervisor.leftovers import instance_id
-from workers.agent.executors.supervisor.messages import (
-    HeldSocket,
-    PluginInfo,
-    ProgramSettings,
-)
+from workers.agent.executors.supervisor.messages import HeldSocket, PluginInfo, ProgramSettings
 from workers.agent.executors.supervisor.plugin.tasks import Tasks
 
 _TASKS_ATTRIBUTE = "swarmd_tasks"

@@ -23,9 +23,7 @@ from supervisor.states import ProcessStates, getProcessStateDescription
 from workers.agent.executors.errors import killed_message
 from workers.agent.executors.supervisor import main_process
 from workers.agent.executors.supervisor.cgroup import CgroupTree
-from workers.agent.executors.supervisor.leftovers import (
-    oldest_orphan,
-)
+from workers.agent.executors.supervisor.leftovers import oldest_orphan
 from workers.agent.executors.supervisor.messages import ProgramSettings, ProgramStatus
 from workers.agent.executors.supervisor.plugin import run_steps
 from workers.agent.executors.supervisor.plugin.dispatchers import Dispatchers
