@@ -52,6 +52,7 @@ _BY_START: Final = (
     # One of them keeps crashing, and the volume has no plugin.
     "task broken deleted",
     "breaker * changed",
+    "breaker * probe_task_id set",
     "volume disk spec.annotations.indices.*",
     # Years have passed: a job is due, and the pause, unsent alerts and a certificate have expired.
     "service yearly job_status.* changed",
