@@ -129,15 +129,18 @@ def test_log_is_reopened_after_an_external_rotation(site):
     assert [f"line {number + 1}" for number in range(len(lines))] == lines
 
 
-def test_old_endpoint_works_until_the_restart():
+def test_update_that_the_old_endpoint_cannot_load_works_after_the_restart():
     with replaced_site() as site:
-        endpoint = site.call("getPID")
-        site.programs(added=SLEEP)
-        assert (0, "added: added process group\n") == site.ctl("update")
+        endpoint, web = site.call("getPID"), site.pid("web")
+        site.programs(web=SLEEP, added=SLEEP)
+        assert 0 != site.ctl("update added")[0]
+        assert (endpoint, web) == (site.call("getPID"), site.pid("web"))
+        assert 0 == site.node.swarmd("restart").returncode
+        wait(lambda: not is_alive(endpoint), "the exit of the old endpoint")
+        site.wait(web="RUNNING")
+        site.ctl("update added")
         site.wait(added="RUNNING")
-        assert (0, "added: stopped\nadded: started\n") == site.ctl("restart added")
-        assert "line" in site.ctl("tail moved")[1]
-        assert endpoint == site.call("getPID")
+        assert web == site.pid("web")
 
 
 @pytest.mark.parametrize(
@@ -147,7 +150,6 @@ def test_old_endpoint_works_until_the_restart():
         "workers.agent.spawn.zygote",
         "workers.agent.leases.guard",
         "swarmd.supervisor_unit",
-        "swarmd.supervisor_endpoint.main",
     ],
 )
 def test_deferred_imports_still_load(module, tmp_path):
