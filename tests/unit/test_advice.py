@@ -33,6 +33,7 @@ RUN_ELSEWHERE = {
     "swarmctl node pair": "interop/migration/test_guide.py",
     "swarmctl node retire": "packages/server_life.py",
     "swarmctl node roll": "packages/rolls/reboots.py",
+    "swarmctl node roll --reboot": "packages/rolls/reboots.py",
     "swarmctl service inspect": "integration/daily/test_start.py",
     "swarmctl service scale": "integration/clients/test_swarmctl.py",
     "swarmctl service signal": "integration/services/test_process_control.py",
