@@ -68,7 +68,7 @@ def report_errors() -> Iterator[None]:
 
 def settled_report(state_dir: StateDir, deadline: float) -> NodeReport:
     """Wait for a node that is stopping to exit, and return the report."""
-    _wait(
+    wait(
         lambda: not NodeReport.read(state_dir).stopping,
         deadline,
         "the previous swarmd has not exited",
@@ -227,7 +227,7 @@ def stop_node(state_dir: StateDir, deadline: float, *, with_tasks: bool = False)
     supervisord = sv.find_supervisord(state_dir, report.facts)
     pid = report.pid
     if with_tasks and pid and request_shutdown(pid):
-        _wait(functools.partial(has_exited, pid), deadline, "tasks have not stopped")
+        wait(functools.partial(has_exited, pid), deadline, "tasks have not stopped")
         pid = 0
     info = supervisord.program() if supervisord.is_responding() else None
     if info and info["statename"] in ("RUNNING", "STARTING", "BACKOFF"):
@@ -236,7 +236,7 @@ def stop_node(state_dir: StateDir, deadline: float, *, with_tasks: bool = False)
         return False
     elif pid and not report.stopping:  # a second SIGTERM would kill it
         os.kill(pid, signal.SIGTERM)
-    _wait(lambda: _has_stopped(supervisord, state_dir), deadline, "swarmd has not stopped")
+    wait(lambda: _has_stopped(supervisord, state_dir), deadline, "swarmd has not stopped")
     return True
 
 
@@ -277,7 +277,7 @@ def stop_tasks(state_dir: StateDir, deadline: float) -> None:
         except xmlrpc.client.Fault as fault:
             message = f"the supervisord at {supervisord.socket_path} cannot stop tasks: {fault}"
             raise UnavailableError(message) from fault
-    _wait(lambda: count_tasks(state_dir) == 0, deadline, "tasks have not stopped")
+    wait(lambda: count_tasks(state_dir) == 0, deadline, "tasks have not stopped")
 
 
 def _save_exits(state_dir: StateDir, deadline: float) -> None:
@@ -330,9 +330,9 @@ def stop_supervisords(state_dir: StateDir, deadline: float) -> None:
         if in_unit or (conf is not None and _is_own_conf(conf, state_dir)):
             # Not `systemctl stop`, which would also stop the containers.
             supervisord.call("supervisor.shutdown")
-            _wait(functools.partial(has_exited, pid), deadline, "supervisord has not exited")
+            wait(functools.partial(has_exited, pid), deadline, "supervisord has not exited")
         if in_unit:
-            _wait(lambda: not _unit_is_active(state_dir), deadline, "the unit has not stopped")
+            wait(lambda: not _unit_is_active(state_dir), deadline, "the unit has not stopped")
     if unit and not _unit_is_active(state_dir):
         unit.control("stop")  # waits for the unit, and cancels a pending start or retry
 
@@ -347,7 +347,7 @@ def _unit_is_active(state_dir: StateDir) -> bool:
     return unit is not None and unit.active_state in ("active", "reloading")
 
 
-def _wait(condition: Callable[[], bool], deadline: float, failure: str) -> None:
+def wait(condition: Callable[[], bool], deadline: float, failure: str) -> None:
     while not condition():
         if time.monotonic() > deadline:
             message = f"{failure} in time: see `swarmd status` and `swarmd logs`"

@@ -1,5 +1,6 @@
 """Start, stop, restart and reload the node."""
 
+import contextlib
 import os
 import signal
 import time
@@ -9,6 +10,7 @@ from typing import Any
 
 import click
 
+from swarmd import __version__
 from swarmd.cli import lifecycle, preflight, unsupervised, upgrade_check
 from swarmd.cli import supervisord as sv
 from swarmd.cli.join_settings import VARIABLES, JoinSettings
@@ -183,9 +185,14 @@ def restart(config: Path | None, state_dir: Path, timeout: float) -> None:
             sv.write_conf(directory, saved)  # If this fails, the node must keep running.
         if saved:
             click.echo(f"using saved options: {flags(saved)}", err=True)
-        lifecycle.stop_node(directory, time.monotonic() + timeout)
         old_version = str(report.facts.get("version", ""))
-        lifecycle.start_node(supervisord, directory, saved, timeout, old_version=old_version)
+        with contextlib.ExitStack() as stack:
+            if report.alive and report.facts.get("role") == MANAGER and old_version != __version__:
+                from swarmd.cli import version_change  # noqa: PLC0415 - loads gRPC
+
+                stack.enter_context(version_change.switching(report, directory, timeout))
+            lifecycle.stop_node(directory, time.monotonic() + timeout)
+            lifecycle.start_node(supervisord, directory, saved, timeout, old_version=old_version)
 
 
 def _warn_about_other_config(config: Path | None, node_context: click.Context) -> None:

@@ -10,13 +10,11 @@ import click
 from supervisor import rpcinterface, web
 from supervisor.medusa.asyncore_25 import ExitNow
 
-from swarmd import __version__
 from swarmd.ctl.supervisord import log_files, unit_settings
 from swarmd.ctl.supervisord.settings import PASSWORD_VARIABLE, SERVICE, EndpointSettings, find_user
 from swarmd.ctl.supervisord.source import Options
 from swarmd.errors import SwarmError
-from swarmd.state.mirror import read_report
-from swarmd.state.stack_gates import Gate, Phase
+from swarmd.state.stack_gates import Gate
 from swarmd.state.stack_units import StackUnit
 from swarmd.state.state_dir import StateDir
 from swarmd.supervisor_endpoint import lifecycle, limits
@@ -40,8 +38,6 @@ def main() -> None:
     hidden = {name: passwords[index] for name, index in settings.password_variables.items()}
     cluster = Cluster(settings)
     gate = Gate.find(cluster.state_dir, settings.stack)
-    if read_report(cluster.state_dir).get("version", __version__) != __version__:  # it has no gates
-        gate.advance(Phase.NEW, Phase.RUNNING)
     if lifecycle.yields_to_supervisord(gate, settings):
         raise click.ClickException(gate.note)
     gate.register_endpoint()

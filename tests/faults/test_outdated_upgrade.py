@@ -76,7 +76,7 @@ def test_upgrade_works_only_after_the_programs_have_stopped(node, version):
     assert node.runs(new)
 
 
-def test_roll_refuses_a_cluster_with_an_outdated_worker(node):
+def test_roll_and_restart_refuse_a_cluster_with_an_outdated_worker(node):
     node.use(install(node, OLDEST_LIVE))
     node.start()
     with UpgradableNode("--hostname=behind") as worker:
@@ -92,6 +92,13 @@ def test_roll_refuses_a_cluster_with_an_outdated_worker(node):
             result = node.ctl("node", "roll", "--", f"echo swarmd={version}")
             assert (result.returncode, result.stdout) == (1, "")
             assert reason in " ".join(result.stderr.split())
+
+        pid, result = node.pid, node.swarmd("restart")
+        assert (result.returncode, node.pid) == (1, pid)
+        assert "while behind runs a version before 0.8.0" in " ".join(result.stderr.split())
+        switch_release(worker, install(worker, OLDEST_LIVE))
+        node.swarmd("restart").check_returncode()
+        assert node.report["version"] == __version__
 
 
 @pytest.mark.parametrize("plugin", ["0.1.0", "0.5.0"])

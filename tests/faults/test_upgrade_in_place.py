@@ -136,9 +136,8 @@ def test_update_that_the_old_endpoint_cannot_load_works_after_the_restart():
         assert 0 != site.ctl("update added")[0]
         assert (endpoint, web) == (site.call("getPID"), site.pid("web"))
         assert 0 == site.node.swarmd("restart").returncode
-        wait(lambda: not is_alive(endpoint), "the exit of the old endpoint")
-        site.wait(web="RUNNING")
-        site.ctl("update added")
+        assert not is_alive(endpoint)
+        assert 0 == site.ctl("update added")[0]
         site.wait(added="RUNNING")
         assert web == site.pid("web")
 
