@@ -164,7 +164,7 @@ next_step() {
     say "installed into $root: move its content to /"
   elif node_runs; then
     say "$(release current) is installed. To switch the running node to it without stopping tasks:   swarmd restart"
-  elif systemd_runs; then
+  elif systemd_runs && [ ! -e /var/lib/swarmd/certificates/swarm-node.crt ]; then
     say "installed. To create a cluster, and start it at boot:   systemctl enable --now swarmd"
     say "To join a cluster instead:   systemctl enable swarmd && swarmd start --join-addr HOST:4242 --join-token TOKEN"
   else

@@ -169,7 +169,7 @@ def test_old_version_runs_its_tutorial_with_a_role(cloud, servers, node1, old_so
 
 def check_all(servers, command):
     with ThreadPoolExecutor() as pool:
-        list(pool.map(lambda server: server.check(command), servers))
+        return list(pool.map(lambda server: server.check(command), servers))
 
 
 def test_live_upgrade_is_refused(servers, node1):
@@ -183,7 +183,9 @@ def test_live_upgrade_is_refused(servers, node1):
 
 def test_upgrade_works_after_the_programs_have_stopped(cloud, servers, node1):
     for command in ("swarmd stop", *UPGRADE_STOPPED.strip().splitlines()):
-        check_all(servers, command)
+        outputs = check_all(servers, command)
+        if "apt install" in command:
+            assert all("Start it:   swarmd start" in output for output in outputs)
     for server in servers:
         server.wait(f"swarmd status --check && {HAS_THREE_MANAGERS}")
         check_role(server)
