@@ -24,8 +24,6 @@ class RaftLog:
     metadata: bytes = b""
     """Application-defined data that identifies the log's owner."""
     entries: list[Entry] = field(default_factory=list)
-    committed: int = 0
-    """The highest index that this member knew to be committed."""
     torn_write: str = ""
 
 
@@ -52,7 +50,7 @@ def _read(directory: Path, start: Position) -> RaftLog:
         if record.type == wal.ENTRY:
             _append(log, _decode(Entry, record), start.index, record.location)
         elif record.type == wal.STATE:
-            log.committed = _decode(LogHardState, record).commit
+            _decode(LogHardState, record)  # only to detect damage
         elif record.type == wal.SNAPSHOT:
             snapshot = _decode(LogSnapshot, record)
             if snapshot.index == start.index:

@@ -58,7 +58,7 @@ def test_crc32c_is_incremental():
 def test_every_entry_is_read(log):
     result = read_log(log.directory, START)
     assert [1, 2, 3] == indexes(result)
-    assert (2, "") == (result.committed, result.torn_write)
+    assert "" == result.torn_write
 
 
 def test_reading_starts_after_snapshot(log):
