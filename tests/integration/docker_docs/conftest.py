@@ -22,8 +22,14 @@ from tests.integration.rpc.probe import SERVER_CERTIFICATES, run_server
 from tests.support.objects import builders, store_helpers
 from tests.unit.manager.control.calls import SingleManager
 from workers.manager.control.pages import PagesServicer
+from workers.manager.control.releases import ReleasesApi
 from workers.manager.control.server import ControlServicer
+from workers.manager.deployments.runner import DeploymentRunner
+from workers.manager.deployments.server import DeploymentsApi
 from workers.manager.features.proxy.server import ProxyApi
+from workers.manager.relays.log_broker.server import LogBroker
+from workers.manager.reports.programs.server import ProgramsApi
+from workers.manager.reports.states import StatesApi
 
 
 class Swarm:
@@ -109,8 +115,19 @@ async def _serve(swarm: Swarm, ready: threading.Event, network_driver: str) -> N
         ingress.spec.ingress = True
         await store_helpers.add(store, builders.cluster(), node, ingress)
         control = ControlServicer(store, clock, random.Random("control"), SingleManager("m"))
+        rng = random.Random(2)
+        logs = LogBroker(store, clock, rng)
+        runner = DeploymentRunner(store, clock, rng, control.remove_object, logs.SubscribeLogs)
         server = make_server(
-            [control, PagesServicer(control), ProxyApi(store, clock, random.Random(2))],
+            [
+                control,
+                PagesServicer(control),
+                ProxyApi(store, clock, rng),
+                ReleasesApi(store, clock, rng),
+                DeploymentsApi(store, clock, rng),
+                StatesApi(store, clock),
+                ProgramsApi(store, clock, logs.SubscribeLogs, None),
+            ],
             Authorizer(SERVER_CERTIFICATES.identity),
             certificates=SERVER_CERTIFICATES,
             clock=clock,
@@ -119,4 +136,4 @@ async def _serve(swarm: Swarm, ready: threading.Event, network_driver: str) -> N
         server.listen_control(swarm.socket)
         async with run_server(server):
             ready.set()
-            await asyncio.Event().wait()
+            await runner.run()

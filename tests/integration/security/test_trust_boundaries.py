@@ -8,6 +8,7 @@ import pytest
 
 from swarmd import api
 from tests.support.nodes.cluster import RealNode, wait
+from tests.support.versions.releases import RELEASES, check_out
 
 ACCESS = """
 for path; do if test -r "$path" || test -w "$path"; then echo open; else echo closed; fi; done
@@ -18,10 +19,9 @@ from pathlib import Path
 from swarmd import Node, NodeConfig
 state, address, token = sys.argv[1:]
 config = NodeConfig(
-    state_dir=Path(state), join_addr=address, join_token=token, networks="off",
+    state_dir=Path(state), hostname="w\\0", join_addr=address, join_token=token, networks="off",
     listen_control_api=Path(state, "control.sock"), engine_addr=("supervisor://",),
 )
-object.__setattr__(config, "hostname", "w\\0")  # as another implementation could send
 async def main():
     node = Node(config)
     await node.start()
@@ -61,7 +61,10 @@ def test_invalid_hostname_of_a_worker_does_not_stop_alerts(tmp_path):
         (cluster,) = manager.call("ListClusters", api.ListClustersRequest()).clusters
         args = (str(worker.state_dir), manager.remote, cluster.root_ca.join_tokens.worker)
         command = (sys.executable, "-c", WORKER, *args)
-        with subprocess.Popen(command, env=worker.environment, cwd=tmp_path) as process:
+        source = check_out(RELEASES["0.5.0"], tmp_path / "old")  # its API accepts any hostname
+        with subprocess.Popen(
+            command, env=worker.environment | {"PYTHONPATH": str(source)}, cwd=source
+        ) as process:
             try:
                 wait(lambda: manager.ctl("node", "ls").stdout.lower().count("ready") == 2, "a join")
             finally:

@@ -38,7 +38,7 @@ async def wait_for(
     try:
         operation = await if_supported(start_operation(control, request, options.timeout_seconds))
         if operation is None:
-            warn(printable(f"{_NOT_AWAITED}; check the result with `swarmctl status {names}`"))
+            warn(printable(f"{_NOT_AWAITED}; check it with `swarmctl service ps {names}`"))
             return None
         return await service_changes.follow(control, operation, options, done)
     except asyncio.CancelledError:  # Ctrl+C stops the client only
