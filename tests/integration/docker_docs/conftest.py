@@ -21,11 +21,14 @@ from swarmd.store import MemoryBackend, Store
 from tests.integration.rpc.probe import SERVER_CERTIFICATES, run_server
 from tests.support.objects import builders, store_helpers
 from tests.unit.manager.control.calls import SingleManager
+from workers.manager.control.access.server import AccessApi
+from workers.manager.control.access.supplies import Supplies
 from workers.manager.control.pages import PagesServicer
 from workers.manager.control.releases import ReleasesApi
 from workers.manager.control.server import ControlServicer
 from workers.manager.deployments.runner import DeploymentRunner
 from workers.manager.deployments.server import DeploymentsApi
+from workers.manager.features.data.server import DataApi
 from workers.manager.features.proxy.server import ProxyApi
 from workers.manager.relays.log_broker.server import LogBroker
 from workers.manager.reports.programs.server import ProgramsApi
@@ -126,6 +129,8 @@ async def _serve(swarm: Swarm, ready: threading.Event, network_driver: str) -> N
                 ReleasesApi(store, clock, rng),
                 DeploymentsApi(store, clock, rng),
                 StatesApi(store, clock),
+                AccessApi(store, rng, Supplies(store, None)),
+                DataApi(store, None, clock, rng),
                 ProgramsApi(store, clock, logs.SubscribeLogs, None),
             ],
             Authorizer(SERVER_CERTIFICATES.identity),

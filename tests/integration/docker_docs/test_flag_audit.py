@@ -215,6 +215,7 @@ def test_empty_format_is_the_default_format(swarm: Swarm):
 def test_changed_stack_network_is_reported(swarm: Swarm):
     text = "services: {web: {image: nginx, networks: [back]}}\nnetworks: {back: {internal: false}}"
     assert "changes to" not in swarm.run("docker stack deploy -c - s", text).stderr
+    swarm("docker deployment cancel s")  # No task runs, so it would never end.
     result = swarm.run("docker stack deploy -c - s", text.replace("false", "true"))
     assert "network s_back: changes to internal are ignored" in result.stderr
 

@@ -61,11 +61,11 @@ def test_rollback_works_with_and_without_other_flags(swarm: Swarm) -> None:
     swarm("docker service update --replicas=5 web")
     swarm("docker service update --rollback web")
     assert "4" == _replicas(swarm)
-    swarm("docker service update --replicas=5 web")
-    swarm("docker service update --rollback --update-delay 0s web")
-    assert "4" == _replicas(swarm)
     swarm("docker service update --replicas=3 web")
     swarm("docker service rollback web")
+    assert "4" == _replicas(swarm)
+    swarm("docker service update --replicas=5 web")
+    swarm("docker service update --rollback --update-delay 0s web")
     assert "4" == _replicas(swarm)
 
 

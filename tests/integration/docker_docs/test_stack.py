@@ -99,6 +99,7 @@ def test_services_of_a_stack_are_filtered(swarm: Swarm):
 
 def test_prune_removes_services_missing_from_file(swarm: Swarm):
     swarm("docker stack deploy -c docker-compose.yml -c docker-compose.prod.yml vossibility")
+    swarm("docker deployment cancel vossibility")  # No task runs, so it would never end.
     output = swarm("docker stack deploy --prune -c docker-compose.yml vossibility")
     assert "Removing service vossibility_logs" == output.splitlines()[0]
     assert ["vossibility_app", "vossibility_db"] == service_names(swarm, "vossibility")
