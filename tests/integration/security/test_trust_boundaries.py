@@ -66,7 +66,7 @@ def test_invalid_hostname_of_a_worker_does_not_stop_alerts(tmp_path):
             command, env=worker.environment | {"PYTHONPATH": str(source)}, cwd=source
         ) as process:
             try:
-                wait(lambda: manager.ctl("node", "ls").stdout.lower().count("ready") == 2, "a join")
+                wait(lambda: "degraded" in manager.ctl("node", "ls").stdout.lower(), "a join")
             finally:
                 worker.kill_all()
                 process.kill()
