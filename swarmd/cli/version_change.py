@@ -15,7 +15,7 @@ from swarmd.ctl.client.connection import connect
 from swarmd.ctl.client.reconnection import optional
 from swarmd.ctl.client.resolve import display_name, list_all
 from swarmd.ctl.settings import Settings
-from swarmd.errors import FailedPreconditionError
+from swarmd.errors import FailedPreconditionError, UnavailableError
 from swarmd.state.state_dir import StateDir
 from swarmd.state.task_file import read_tasks
 from swarmd.system.service_managers.endpoint_variables import is_endpoint
@@ -60,8 +60,10 @@ async def _list_nodes(socket: str) -> list[api.Node]:
 
 def _find_endpoints(state_dir: StateDir) -> set[tuple[str, int]]:
     """Return the service ID and PID of each running Supervisor endpoint."""
-    return {
-        (task.service_id, task.status.container.pid)
-        for task in read_tasks(state_dir)
-        if tasks.is_running(task) and is_endpoint(task.spec.container.env)
-    }
+    with contextlib.suppress(UnavailableError):  # The restart replaces a damaged database.
+        return {
+            (task.service_id, task.status.container.pid)
+            for task in read_tasks(state_dir)
+            if tasks.is_running(task) and is_endpoint(task.spec.container.env)
+        }
+    return set()
