@@ -1,12 +1,16 @@
 """Tests for applying assignments to a node's tasks."""
 
+import asyncio
+
 import pytest
 
 from swarmd import api
+from swarmd.api.conditions import TaskCondition
 from swarmd.state.task_file import TaskFile
 from tests.fakes.executor import TaskBehaviour
 from tests.support.objects import builders
 from tests.unit.agent.tasks.node import Node, complete, count_states, incremental
+from workers.agent.executors.errors import InProgressError
 
 State = api.TaskState
 
@@ -112,3 +116,22 @@ async def test_task_waits_for_its_secret_after_an_agent_restart(node) -> None:
         assert {State.PREPARING: 1} == count_states(tasks)
         tasks.apply(complete(secret, task))  # Retried without advancing the clock.
         await node.wait_states(RUNNING=1)
+
+
+@pytest.mark.parametrize(("slot", "expected"), [(1, State.SHUTDOWN), (2, State.RUNNING)])
+async def test_only_its_replacement_stops_a_task_that_locks_the_data(node, slot, expected) -> None:
+    """Docker's managers keep the old task until the new one runs, which needs the lock."""
+    service = builders.service()
+    old, new = (builders.task(service, state=State.ASSIGNED, slot=number) for number in (1, slot))
+    locked = InProgressError(TaskCondition.DATA_LOCKED.text(old.id))
+    node.engine.overrides[new.id] = TaskBehaviour(start_fails=locked)
+    async with node.running() as tasks:
+        tasks.apply(complete(old))
+        await node.wait_states(RUNNING=1)
+        node.clock.advance(seconds=5)
+        tasks.apply(incremental(updates=[new]))
+        async with asyncio.timeout(60):
+            while node.engine.calls["start", new.id] < 2:  # noqa: ASYNC110 - no event to wait for
+                await asyncio.sleep(0.001)
+        await node.wait_states(STARTING=1, **{State.Name(expected): 1})
+        assert expected == next(task for task in tasks.known() if task.id == old.id).desired_state
