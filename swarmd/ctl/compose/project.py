@@ -1,7 +1,7 @@
 """Load Compose files into a project: parse, interpolate, validate and merge them."""
 
 import itertools
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -138,14 +138,6 @@ class Project:
             )
             notes = (others and f"also not set: {others}", dotenv_hint(context, self.missing))
             raise ComposeError("; ".join(filter(None, (reason, *notes))), file=location)
-
-
-def load(
-    files: Sequence[tuple[str, bytes]], context: LoadContext, *, interpolate: bool = True
-) -> Project:
-    """Load a project from `(name, contents)` pairs, or raise ComposeError."""
-    sources = tuple(yaml_reader.read(name, data) for name, data in files)
-    return load_documents(sources, context, interpolate=interpolate)
 
 
 def load_documents(

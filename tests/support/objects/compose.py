@@ -13,7 +13,7 @@ from docs import stack_schema
 from swarmd import api
 from swarmd.ctl.compose import yaml_reader
 from swarmd.ctl.compose.errors import ComposeError
-from swarmd.ctl.compose.project import LoadContext, Project, load
+from swarmd.ctl.compose.project import LoadContext, Project, load_documents
 from swarmd.ctl.compose.stack import Stack, build_stack
 
 SCHEMA = json.loads(stack_schema.PATH.read_text())
@@ -35,6 +35,12 @@ def make_context(files: Mapping[str, bytes] | None = None, **environment: str) -
         return contents[path]
 
     return LoadContext(PurePath("/srv"), environment, read)
+
+
+def load(files, context: LoadContext, *, interpolate: bool = True) -> Project:
+    """Load a project from `(name, contents)` pairs."""
+    sources = tuple(yaml_reader.read(name, data) for name, data in files)
+    return load_documents(sources, context, interpolate=interpolate)
 
 
 def project(*texts: str, files: Mapping[str, bytes] | None = None, **environment: str) -> Project:

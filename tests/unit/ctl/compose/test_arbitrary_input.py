@@ -12,11 +12,10 @@ from hypothesis import strategies as st
 
 from swarmd.ctl.compose import commands, service_options, validators, yaml_reader
 from swarmd.ctl.compose.errors import ComposeError
-from swarmd.ctl.compose.project import load
 from swarmd.ctl.compose.schema import FILE
 from swarmd.ctl.compose.stack import build_stack
 from swarmd.ctl.compose.yaml_writer import write
-from tests.support.objects.compose import make_context, project, schema_errors
+from tests.support.objects.compose import load, make_context, project, schema_errors
 
 CONTEXT = make_context({"f": b"A=1\nB\n"}, HOME="/home/me", A="1", B="yes", C="$x")
 TEXTS = st.one_of(

@@ -7,10 +7,9 @@ import pytest
 
 from swarmd.ctl.compose import commands, env_file
 from swarmd.ctl.compose.errors import ComposeError
-from swarmd.ctl.compose.project import load
 from swarmd.ctl.compose.stack import build_stack
 from swarmd.rules.settings.spec_defaults import Source, new_kept
-from tests.support.objects.compose import make_context, project
+from tests.support.objects.compose import load, make_context, project
 
 KEPT = new_kept(Source.DEPLOY, {"user": "app"})
 

@@ -11,12 +11,11 @@ import yaml
 
 from swarmd.ctl.compose import validators
 from swarmd.ctl.compose.errors import ComposeError, KeyPath, format_path
-from swarmd.ctl.compose.project import load
 from swarmd.ctl.compose.schema import FILE
 from swarmd.ctl.compose.stack import Stack, build_stack
 from swarmd.ctl.compose.yaml_writer import write
 from swarmd.rules.settings.options import OPTIONS
-from tests.support.objects.compose import make_context, project, service, service_error, stack
+from tests.support.objects.compose import load, make_context, project, service, service_error, stack
 
 EVERY_KEY = json.loads(
     json.dumps(
