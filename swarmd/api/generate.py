@@ -59,7 +59,7 @@ They are plain classes, because importing protobuf or creating dataclasses would
 
 from collections.abc import Mapping, Sequence
 
-from swarmd.ctl.json_base import Fields as Fields, Message
+from swarmd.ctl.json_base import Message
 '''
 
 

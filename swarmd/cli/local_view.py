@@ -10,7 +10,8 @@ from swarmd.cli.node_report import NodeReport
 from swarmd.cli.node_state import NodeState
 from swarmd.common.text import strip_colors
 from swarmd.ctl.daily.status import Answer
-from swarmd.ctl.json_messages import Fields, ListProgramsResponse, Program
+from swarmd.ctl.json_base import Fields
+from swarmd.ctl.json_messages import ListProgramsResponse, Program
 from swarmd.ctl.output import words
 from swarmd.errors import UnknownNameError
 from swarmd.state.state_dir import StateDir

@@ -9,7 +9,8 @@ from typing import Any, Final
 
 import click
 
-from swarmd.ctl.json_messages import Fields, ListProgramsResponse
+from swarmd.ctl.json_base import Fields
+from swarmd.ctl.json_messages import ListProgramsResponse
 from swarmd.ctl.output.table import printable_text
 from swarmd.ctl.settings import Settings, current_settings
 from swarmd.errors import ExitStatus, Status, SwarmError, UnavailableError, UnknownNameError

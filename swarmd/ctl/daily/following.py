@@ -7,12 +7,12 @@ from collections.abc import Coroutine, Sequence
 from typing import Any, Final
 
 from swarmd.ctl.deployment_calls import DeploymentCalls
+from swarmd.ctl.json_base import Fields
 from swarmd.ctl.json_client import Manager
 from swarmd.ctl.json_messages import (
     CancelDeploymentResponse,
     Deployment,
     DeploymentFailure,
-    Fields,
     GetDeploymentResponse,
     ListDeploymentsResponse,
     ListProgramsResponse,

@@ -12,8 +12,9 @@ from swarmd.common.environment import UNBUFFERED
 from swarmd.common.text import NAME, NAME_RULE, is_unicode
 from swarmd.ctl import release_links
 from swarmd.ctl.daily import shell_path
+from swarmd.ctl.json_base import Fields
 from swarmd.ctl.json_client import Manager
-from swarmd.ctl.json_messages import Fields, GetStartedProgramResponse
+from swarmd.ctl.json_messages import GetStartedProgramResponse
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_lines, echo_wrapped, warn_wrapped, wrap_text
 from swarmd.ctl.release_links import leads_to

@@ -12,8 +12,9 @@ from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.command_line.timeouts import OPTIONAL_TIMEOUT
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.daily.following import Operation
+from swarmd.ctl.json_base import Fields
 from swarmd.ctl.json_client import Manager, connect, names_argument, reporting_errors
-from swarmd.ctl.json_messages import Fields, GetTargetsResponse, Target
+from swarmd.ctl.json_messages import GetTargetsResponse, Target
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.ctl.settings import Settings, current_settings

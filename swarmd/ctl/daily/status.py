@@ -12,9 +12,9 @@ import click
 
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.daily import screens
+from swarmd.ctl.json_base import Fields
 from swarmd.ctl.json_client import Manager, connect, names_argument, reporting_errors
 from swarmd.ctl.json_messages import (
-    Fields,
     GetConditionResponse,
     ListDomainsResponse,
     ListProgramsResponse,
