@@ -31,8 +31,10 @@ oldest_process() {
 
 check_upgrade() {
   local node node_pid plugin plugin_pid problem other_fix=
-  read -r node node_pid <<<"$(oldest_process '[ /]swarmd run ')"
-  read -r plugin plugin_pid <<<"$(oldest_process '(/bin/|supervisor\.)supervisord ')"
+  node=$(oldest_process '[ /]swarmd run ')
+  plugin=$(oldest_process '(/bin/|supervisor\.)supervisord ')
+  node_pid=${node#* } plugin_pid=${plugin#* }
+  node=${node% *} plugin=${plugin% *}
   # The programs of a stopped node keep running under its supervisord.
   [ -n "$node" ] || [ -z "$plugin" ] || node=$(version_of current)
   if [ -n "$node" ] && is_older "$node" "$oldest_live"; then
