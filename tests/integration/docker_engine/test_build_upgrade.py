@@ -72,12 +72,15 @@ def test_builds_of_0_7_are_rolled_back(dockerd, tmp_path):
             build(version)
             run("deploy")
         build(3)
-        run("restart", "shop")
+        stopped = process().pid
         for node in (manager, worker):
             assert 0 == node.swarmd("stop", "--tasks").returncode
         for node in (manager, worker):
             node.use(new)
             node.start()
+        wait(lambda: set(manager.settled().values()) - {stopped}, "the program")
+        assert process().environ()["V"] == "2"
+        run("restart", "shop")
         history = ("service", "history", "--format={{.Revision}}", "shop_app")
         wait(lambda: "3" in manager.ctl(*history).stdout, "the record of the third build")
         wait(lambda: len(client.images("0.swarmd.invalid/*")) == 3, "the tags")
