@@ -98,7 +98,7 @@ def test_command_keeps_an_edited_configuration_file(cloud, servers):
 
 
 def test_broken_proxy_stops_the_roll(cloud, servers):
-    command = "mv /usr/sbin/nginx /nginx; kill $(pgrep -x nginx)"
+    command = "mv /usr/sbin/nginx /nginx; kill $(pgrep -ox nginx)"
     assert "nginx" in refusal(cloud.client, f"{ROLL} --timeout 8 -- '{command}'").split("Error")[1]
     (broken,) = (server for server in servers if (server.tree / "nginx").exists())
     broken.check("mv /nginx /usr/sbin")
