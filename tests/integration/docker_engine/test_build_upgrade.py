@@ -4,7 +4,6 @@ The images are in Docker Engine, so tests/stored_data cannot contain them.
 """
 
 import contextlib
-import itertools
 import os
 import subprocess
 
@@ -23,15 +22,13 @@ from tests.support.versions.releases import (
 )
 
 pytestmark = pytest.mark.timeout(400)
-NUMBERS = itertools.count()
+NAME = "127.0.0.1:1/upgraded"
 
 
 def test_builds_of_0_7_are_rolled_back(dockerd, tmp_path):
-    name = f"127.0.0.1:1/app{next(NUMBERS)}"
-
     def build(version):
         base = client.create_container(IMAGE, "true")
-        client.commit(base, name, "latest", changes=[f"ENV V={version}"])
+        client.commit(base, NAME, "latest", changes=[f"ENV V={version}"])
         client.remove_container(base)
 
     def run(*args):
@@ -49,7 +46,7 @@ def test_builds_of_0_7_are_rolled_back(dockerd, tmp_path):
         return psutil.Process(pid)
 
     (tmp_path / "compose.yml").write_text(
-        f"{{name: shop, services: {{app: {{image: '{name}', command: sleep 1000,"
+        f"{{name: shop, services: {{app: {{image: '{NAME}', command: sleep 1000,"
         " network_mode: host, stop_signal: SIGKILL, deploy: {update_config: {monitor: 1s},"
         " rollback_config: {monitor: 1s}, restart_policy: {delay: 0s}}}}}"
     )
