@@ -1,4 +1,4 @@
-"""Load Compose files into a project: parse, interpolate, validate and merge them."""
+"""Load parsed Compose files into a project: interpolate, validate and merge them."""
 
 import itertools
 from collections.abc import Callable, Iterable, Mapping
