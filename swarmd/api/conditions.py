@@ -160,7 +160,7 @@ class TaskCondition(_Condition):
 
 
 class UpdateCondition(_Condition):
-    """A fact in the message of an update status, which also describes a scheduled job's run."""
+    """A fact in the message of an update status."""
 
     MONITORING = "message", "update in progress: watching {}"
     """The update waits until its first batch has run for the monitor period."""
@@ -171,18 +171,6 @@ class UpdateCondition(_Condition):
         "{} due to failure or early termination of task {}",
         r"(.*?) due to failure or early termination of task ([^:]*)",
     )
-    RUN = "message", "run {}"
-    """A run of a scheduled job has started or ended."""
-    RUN_COMPLETED = "message", "run {} completed after {}", r"run ([0-9]+) completed after (.*)"
-    RUN_FAILED = "message", "run {} failed after {}", r"run ([0-9]+) failed after (.*)"
-    RUN_SKIPS = "message", "{}; what is due meanwhile is skipped"
-    RUN_QUEUES = "message", "{}; the next one begins when it ends"
-    RUN_REPLACES = "message", "{}, replacing the previous run"
-    RUN_REPLACES_AGAIN = "message", "{}, replacing the previous run again"
-    """The previous run had itself replaced one."""
-    RUN_FOLLOWS_FAILURE = "message", "{}, after a failed run"
-    """This run is active or cancelled, and the last finished one or a cancelled attempt failed."""
-    RUN_CANCELLED = "message", "run {} failed after {}: the job was stopped"
 
 
 class NodeCondition(_Condition):

@@ -92,6 +92,8 @@ class TaskLabel:
     """Marks a task that was shut down without a replacement because its node was down."""
     EXCLUSIVE: Final = _seconds("swarmd.exclusive")
     """Marks a task of a job that must not overlap. The value is its default lease, or 0."""
+    RUNS_ONCE: Final = _flag("swarmd.runs-once")
+    """Marks a task of a job or migration that is not repeated if its node or engine ends it."""
     FAILURE_HOOK: Final = _flag("swarmd.aftermath")
     """Marks the task that runs a scheduled job's on-failure command."""
     PREVIOUS_NODE: Final = _text("swarmd.previous-node")

@@ -234,6 +234,11 @@ def belongs_to_job(task: api.Task) -> bool:
     return task.HasField("job_iteration")
 
 
+def is_failure_hook(task: api.Task) -> bool:
+    """Return whether the task runs a scheduled job's on-failure command."""
+    return TaskLabel.FAILURE_HOOK.is_set(task)
+
+
 def belongs_to_service(task: api.Task) -> bool:
     """Return whether the task belongs to a service. Network attachment tasks do not."""
     return task.service_id != ""

@@ -11,6 +11,8 @@ from swarmd import api
 from swarmd.api import networks
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.node_loss_pb2 import Lease
+from swarmd.api.services import job_iteration
+from swarmd.api.task_labels import TaskLabel
 from swarmd.store.events import AnyChange, Created, Deleted, Updated
 from swarmd.store.tables import KIND_BY_NAME
 from swarmd.store.transaction import ReadTx
@@ -41,7 +43,8 @@ def durability(change: AnyChange, tx: ReadTx) -> Durability:
     if isinstance(obj, Deployment) and not isinstance(change, Deleted):
         return Durability.PREFERRED  # Its command may change only tasks, as a replica's stop does.
     if isinstance(obj, _BOOKKEEPING):
-        return Durability.OPTIONAL
+        is_awaited = isinstance(obj, api.Task) and _may_start_once(change)
+        return Durability.PREFERRED if is_awaited else Durability.OPTIONAL
     if isinstance(obj, Lease):  # A reboot of the manager also ends the tasks on its own node.
         node = tx.nodes.get(obj.node_id)
         is_remote = node is None or node.role != api.NodeRole.MANAGER
@@ -60,11 +63,23 @@ def _of_update(old: Any, new: Any) -> Durability:
     if isinstance(new, api.Network) and networks.has_moved(old, new):
         return Durability.REQUIRED
     if old.spec == new.spec:
-        return Durability.OPTIONAL
+        # After a reboot, a due time whose run was not saved would get another one.
+        is_due = isinstance(new, api.Service) and job_iteration(old) != job_iteration(new)
+        return Durability.REQUIRED if is_due and new.runs.had_schedule else Durability.OPTIONAL
     if isinstance(new, api.Service):
         is_known = _definition(new.spec) in map(_definition, (old.spec, old.previous_spec))
         return Durability.PREFERRED if is_known else Durability.REQUIRED
     return Durability.PREFERRED if isinstance(new, api.Node) else Durability.REQUIRED
+
+
+def _may_start_once(change: AnyChange) -> bool:
+    """Return whether the change lets a task start that no power cut may repeat."""
+    task = change.object
+    is_released = task.status.state <= api.TaskState.ASSIGNED or (
+        isinstance(change, Updated) and change.old.desired_state == api.TaskState.READY
+    )
+    is_wanted = api.TaskState.READY < task.desired_state < api.TaskState.SHUTDOWN
+    return TaskLabel.RUNS_ONCE.is_set(task) and is_released and is_wanted
 
 
 def _credentials(node: api.Node) -> tuple[object, ...]:

@@ -13,37 +13,56 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.errors import InvalidArgumentError
-from swarmd.rules.jobs import runs, schedules
+from swarmd.rules.jobs import due_times, outcomes, runs, schedules
+from swarmd.rules.jobs.runs import Run
 from swarmd.rules.jobs.schedules import Missed
 from swarmd.rules.lifecycle import stopping, task_restarts
 from swarmd.rules.settings import options
 
-_UNKNOWN: Final = "outcome unknown: the cluster was restored from a backup"
+_RESTORED: Final = "the cluster was restored from a backup"
 
 
 def skip(service: api.Service, own: Sequence[api.Task], now: float) -> Iterator[tuple[str, Any]]:
     """Skip a service's runs in place, and yield each changed object with its kind."""
-    is_job = runs.has_schedule(service)
-    is_script = task_restarts.is_manual_script(service)
-    if not (is_job or is_script or schedules.is_for_swarm_cronjob(service)):
+    if services.is_job(service):
+        yield from _skip_job(service, own, now)
         return
+    is_script = task_restarts.is_manual_script(service)
+    if not (is_script or schedules.is_for_swarm_cronjob(service)):
+        return
+    unfinished = _shut_down(own)
+    for task in unfinished:  # Its slot would be filled again after any other end.
+        task.status.state = api.TaskState.COMPLETE
+        task.status.message = f"outcome unknown: {_RESTORED}"
+        yield "task", task
+    if not is_script and (unfinished or _find_skipped_until(service, now) is not None):
+        yield "service", service  # The schedule of swarm-cronjob continues from this update.
+
+
+def _skip_job(
+    service: api.Service, own: Sequence[api.Task], now: float
+) -> Iterator[tuple[str, Any]]:
+    is_scheduled = runs.is_scheduled(service)
+    if not is_scheduled and runs.repeats_interrupted(service):
+        return
+    result = outcomes.find_result(service, outcomes.of_run(service, own), lambda _: None)
+    is_active = bool(runs.active(service)) and (is_scheduled or result is None)
+    skipped_until = _find_skipped_until(service, now) if runs.has_schedule(service) else None
+    yield from (("task", task) for task in _shut_down(own))
+    if is_active:  # A scheduled backup always contains its own run, so that is no problem.
+        outcome = Run.UNKNOWN if is_scheduled else Run.INTERRUPTED
+        runs.end(service, Run(outcome=outcome, reason=_RESTORED, ended_at=now))
+    if skipped_until is not None:
+        due_times.discard(service, due_times.read_schedule(service), skipped_until, _RESTORED)
+    if is_active or skipped_until is not None:
+        yield "service", service
+
+
+def _shut_down(own: Sequence[api.Task]) -> list[api.Task]:
     unfinished = [task for task in own if tasks.is_wanted_job(task) and not tasks.is_terminal(task)]
     for task in unfinished:
         task.desired_state = api.TaskState.SHUTDOWN
-        if not is_job:  # Its slot would be filled again after any other end.
-            task.status.state, task.status.message = api.TaskState.COMPLETE, _UNKNOWN
-        yield "task", task
-    if is_script:
-        return
-    is_active = runs.is_running(service) if is_job else bool(unfinished)
-    skipped_until = _find_skipped_until(service, now)
-    if is_job and runs.is_running(service):
-        runs.end(service, now)
-        service.update_status.message = f"{runs.RUN}{services.job_iteration(service)}: {_UNKNOWN}"
-    if is_job and skipped_until is not None:
-        runs.reset_schedule(service, skipped_until)
-    if is_active or skipped_until is not None:
-        yield "service", service  # The schedule of swarm-cronjob continues from this update.
+    return unfinished
 
 
 def _find_skipped_until(service: api.Service, now: float) -> float | None:
@@ -54,7 +73,7 @@ def _find_skipped_until(service: api.Service, now: float) -> float | None:
         return None if stopping.is_stopped(service.spec) else now
     assert schedule is not None
     if runs.has_schedule(service):
-        due = runs.next_at(service, replace(schedule, missed=Missed.RUN), now)
+        due = due_times.next_at(service, replace(schedule, missed=Missed.RUN), now)
     else:
         due = schedule.next_after(times.seconds(service.meta.updated_at))
     if due is None or due > now:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import times
+from swarmd.api import tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.data_pb2 import ReplicaData
 from swarmd.api.protos.deployments_pb2 import Deployment
@@ -295,7 +295,7 @@ class Checker:
             return
         if not task.HasField("job_iteration") or service.spec.HasField("global_job"):
             return
-        if runs.is_idle(service) or runs.is_failure_hook(task) or TaskLabel.SUPERSEDED.read(task):
+        if runs.is_idle(service) or tasks.is_failure_hook(task) or TaskLabel.SUPERSEDED.read(task):
             return
         if task.job_iteration.index == service.job_status.job_iteration.index:
             self.report_violation(

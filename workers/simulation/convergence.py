@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from swarmd import api
+from swarmd.api import tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.rules import defaults
 from swarmd.rules.jobs import runs
@@ -95,7 +96,7 @@ def _check_idle_job(service: api.Service, service_tasks: list[api.Task]) -> Iter
         if (
             model.is_desired(task)
             and task.status.state <= model.RUNNING
-            and not runs.is_failure_hook(task)
+            and not tasks.is_failure_hook(task)
         ):
             yield f"{describe_task(task)} belongs to a finished run"
 
@@ -115,11 +116,13 @@ def check_scheduled_jobs(
         ):
             coverage.exempt("converged", "run is blocked")
             continue
-        if runs.is_running(job) and runs.started_at(job) <= since:
+        if runs.active(job) and times.seconds(job.update_status.started_at) <= since:
             yield f"{name}: the run has not finished: {job.update_status.message}"
         elif cluster.runs.is_overdue(job, clock, now):
             yield f"{name}: a run is overdue"
-        elif runs.started_at(job) <= since and cluster.runs.is_frequent(job, since):
+        elif times.seconds(job.update_status.started_at) <= since and cluster.runs.is_frequent(
+            job, since
+        ):
             yield f"{name}: no run since the faults stopped"
 
 

@@ -305,7 +305,7 @@ def _check_job(cluster: ClusterModel, task: api.Task) -> Violations:
         other
         for number in range(_slots_end(cluster, service.id))
         for other in cluster.slot((service.id, number, ""))
-        if other.job_iteration.index == iteration and not runs.is_failure_hook(other)
+        if other.job_iteration.index == iteration and not tasks.is_failure_hook(other)
     ]
     # Ignore tasks that were shut down: they may have completed on a disconnected node.
     completed = [

@@ -8,7 +8,6 @@ from swarmd.api import tasks
 from swarmd.api.protos.revisions_pb2 import StackRevision
 from swarmd.api.task_labels import TaskLabel
 from swarmd.rules import labels
-from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import stopping
 from swarmd.rules.settings import options
 from swarmd.store import ReadTx, by
@@ -38,7 +37,7 @@ class JobProcesses:
             return
         exemptions = {
             "global job": task.service_id in self._cluster.per_node,
-            "failure hook": runs.is_failure_hook(self._cluster.tasks.get(task.id, task)),
+            "failure hook": tasks.is_failure_hook(self._cluster.tasks.get(task.id, task)),
             "own policy": any(
                 options.OPTIONS[key].label in annotations.labels for key in _OPT_OUTS
             ),

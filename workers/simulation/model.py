@@ -10,13 +10,13 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.api import tasks
 from swarmd.api.nodes import former_hostnames
 from swarmd.api.protos.data_pb2 import ReplicaData
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.task_labels import TaskLabel
 from swarmd.rules import defaults
-from swarmd.rules.jobs.runs import is_failure_hook
 from swarmd.rules.lifecycle import dependencies
 from swarmd.rules.networking import network_addresses
 from swarmd.rules.runtime import replica_data
@@ -191,7 +191,7 @@ class ClusterModel:
         return [
             other
             for other in same_run
-            if other is not task and is_failure_hook(other) == is_failure_hook(task)
+            if other is not task and tasks.is_failure_hook(other) == tasks.is_failure_hook(task)
         ]
 
     def tasks_on(self, node_id: str) -> list[api.Task]:

@@ -19,7 +19,7 @@ def check_new_task(cluster: ClusterModel, task: api.Task) -> Violations:
     service = cluster.services.get(task.service_id)
     if service is None:
         return
-    if (worked := cluster.worked.get(service.id)) is not None and not runs.is_failure_hook(task):
+    if (worked := cluster.worked.get(service.id)) is not None and not tasks.is_failure_hook(task):
         coverage.evaluate("old-release")
         if model.release_of(task) not in cluster.releases[service.id][worked:]:
             yield "old-release", f"{describe_task(task)} gets a release that was replaced"
@@ -98,7 +98,7 @@ def check_dependencies(cluster: ClusterModel, task: api.Task) -> Violations:
 def check_start(cluster: ClusterModel, task: api.Task) -> Violations:
     """Check that the first task in a slot of a scheduled run starts with the job's spec."""
     service = cluster.services.get(task.service_id)
-    if service is None or not runs.has_schedule(service) or runs.is_failure_hook(task):
+    if service is None or not runs.has_schedule(service) or tasks.is_failure_hook(task):
         return
     # The task that it retries may have been reaped.
     is_retry = TaskLabel.RESTART_ATTEMPT.is_set(task) or cluster.slot_peers(task)

@@ -62,7 +62,7 @@ class RunTracker:
             if coverage.applies("runs", {"started by a user": is_forced}):
                 yield from self._check_start(new, progress, now)
             progress.handled_until = _last_execution(new)
-        elif runs.is_running(old) and not runs.is_running(new):
+        elif runs.active(old) and not runs.active(new):
             progress.ended_at = times.seconds(new.update_status.completed_at)
         elif new.job_status.last_execution != old.job_status.last_execution:
             progress.handled_until = progress.ended_at = _last_execution(new)  # the clock was wrong
@@ -87,7 +87,7 @@ class RunTracker:
     def is_overdue(self, job: api.Service, clock: float, now: float) -> bool:
         """Return whether a run is late although nothing blocks it."""
         schedule, progress = timetable.read(job), self.jobs.get(job.id)
-        waits = runs.is_running(job) and schedule.overlap != "replace"
+        waits = runs.active(job) and schedule.overlap != "replace"
         if progress is None or schedule.paused or waits:
             return False
         due = _next_due(schedule, progress)

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from swarmd import api
-from swarmd.api import services
+from swarmd.api import services, tasks
 from swarmd.rules import defaults
 from swarmd.rules.jobs import runs
 from swarmd.rules.replicas.state import State
@@ -80,7 +80,7 @@ class StateChecks:
                 if item.exit_code == 0
                 and item.stopped_at is None
                 and item.task.spec_version == service.spec_version
-                and not runs.is_failure_hook(item.task)
+                and not tasks.is_failure_hook(item.task)
             ][:1]
         else:
             proof = alive if is_settled and _are_all_well(service, alive) else []

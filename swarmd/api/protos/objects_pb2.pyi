@@ -9,6 +9,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from swarmd.api.protos import specs_pb2 as _specs_pb2
 from swarmd.api.protos import types_pb2 as _types_pb2
 import builtins as _builtins
@@ -716,6 +717,152 @@ class Service(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class Run(_message.Message):
+        """A run of a job, or consecutive due times that got none. Times are Unix times."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        class _Cause:
+            ValueType = _typing.NewType("ValueType", _builtins.int)
+            V: _TypeAlias = ValueType  # noqa: Y015
+
+        class _CauseEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[Service.Run._Cause.ValueType], _builtins.type):
+            DESCRIPTOR: _descriptor.EnumDescriptor
+            UNRECORDED: Service.Run._Cause.ValueType  # 0
+            """The run was started before runs were recorded."""
+            SCHEDULE: Service.Run._Cause.ValueType  # 1
+            REQUEST: Service.Run._Cause.ValueType  # 2
+            DEPLOYMENT: Service.Run._Cause.ValueType  # 3
+            BOOT: Service.Run._Cause.ValueType  # 4
+
+        class Cause(_Cause, metaclass=_CauseEnumTypeWrapper): ...
+        UNRECORDED: Service.Run.Cause.ValueType  # 0
+        """The run was started before runs were recorded."""
+        SCHEDULE: Service.Run.Cause.ValueType  # 1
+        REQUEST: Service.Run.Cause.ValueType  # 2
+        DEPLOYMENT: Service.Run.Cause.ValueType  # 3
+        BOOT: Service.Run.Cause.ValueType  # 4
+
+        class _Outcome:
+            ValueType = _typing.NewType("ValueType", _builtins.int)
+            V: _TypeAlias = ValueType  # noqa: Y015
+
+        class _OutcomeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[Service.Run._Outcome.ValueType], _builtins.type):
+            DESCRIPTOR: _descriptor.EnumDescriptor
+            ACTIVE: Service.Run._Outcome.ValueType  # 0
+            SUCCEEDED: Service.Run._Outcome.ValueType  # 1
+            FAILED: Service.Run._Outcome.ValueType  # 2
+            TIMED_OUT: Service.Run._Outcome.ValueType  # 3
+            INTERRUPTED: Service.Run._Outcome.ValueType  # 4
+            """It ended with its node or engine, and may have done any part of its work."""
+            CANCELLED: Service.Run._Outcome.ValueType  # 5
+            REPLACED: Service.Run._Outcome.ValueType  # 6
+            UNKNOWN: Service.Run._Outcome.ValueType  # 7
+            """It was active in the backup from which the cluster was restored."""
+            SKIPPED: Service.Run._Outcome.ValueType  # 8
+            """In these two cases, nothing ran."""
+            MISSED: Service.Run._Outcome.ValueType  # 9
+
+        class Outcome(_Outcome, metaclass=_OutcomeEnumTypeWrapper): ...
+        ACTIVE: Service.Run.Outcome.ValueType  # 0
+        SUCCEEDED: Service.Run.Outcome.ValueType  # 1
+        FAILED: Service.Run.Outcome.ValueType  # 2
+        TIMED_OUT: Service.Run.Outcome.ValueType  # 3
+        INTERRUPTED: Service.Run.Outcome.ValueType  # 4
+        """It ended with its node or engine, and may have done any part of its work."""
+        CANCELLED: Service.Run.Outcome.ValueType  # 5
+        REPLACED: Service.Run.Outcome.ValueType  # 6
+        UNKNOWN: Service.Run.Outcome.ValueType  # 7
+        """It was active in the backup from which the cluster was restored."""
+        SKIPPED: Service.Run.Outcome.ValueType  # 8
+        """In these two cases, nothing ran."""
+        MISSED: Service.Run.Outcome.ValueType  # 9
+
+        NUMBER_FIELD_NUMBER: _builtins.int
+        CAUSE_FIELD_NUMBER: _builtins.int
+        OUTCOME_FIELD_NUMBER: _builtins.int
+        REASON_FIELD_NUMBER: _builtins.int
+        DUE_AT_FIELD_NUMBER: _builtins.int
+        STARTED_AT_FIELD_NUMBER: _builtins.int
+        ENDED_AT_FIELD_NUMBER: _builtins.int
+        REVISION_FIELD_NUMBER: _builtins.int
+        ATTEMPTS_FIELD_NUMBER: _builtins.int
+        OVERLAPS_FIELD_NUMBER: _builtins.int
+        number: _builtins.int
+        """The job iteration of its tasks. Runs at boot continue that of their predecessor."""
+        cause: Global___Service.Run.Cause.ValueType
+        outcome: Global___Service.Run.Outcome.ValueType
+        reason: _builtins.str
+        """Explains the outcome to people."""
+        due_at: _builtins.float
+        started_at: _builtins.float
+        ended_at: _builtins.float
+        """If nothing ran, the entry covers all due times from `due_at` until this time."""
+        revision: _builtins.int
+        """The revision of the service that it runs."""
+        attempts: _builtins.int
+        """The most attempts that one of its replicas has made. Set when the run ends."""
+        overlaps: _builtins.bool
+        """Whether it was still active at a later due time."""
+        def __init__(
+            self,
+            *,
+            number: _builtins.int = ...,
+            cause: Global___Service.Run.Cause.ValueType = ...,
+            outcome: Global___Service.Run.Outcome.ValueType = ...,
+            reason: _builtins.str = ...,
+            due_at: _builtins.float = ...,
+            started_at: _builtins.float = ...,
+            ended_at: _builtins.float = ...,
+            revision: _builtins.int = ...,
+            attempts: _builtins.int = ...,
+            overlaps: _builtins.bool = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "cause", b"cause", "due_at", b"due_at", "ended_at", b"ended_at", "number", b"number", "outcome", b"outcome", "overlaps", b"overlaps", "reason", b"reason", "revision", b"revision", "started_at", b"started_at"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class Runs(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        FORMAT_FIELD_NUMBER: _builtins.int
+        ITERATION_FIELD_NUMBER: _builtins.int
+        ENTRIES_FIELD_NUMBER: _builtins.int
+        HAD_SCHEDULE_FIELD_NUMBER: _builtins.int
+        IS_FAILING_FIELD_NUMBER: _builtins.int
+        SUCCEEDED_AT_FIELD_NUMBER: _builtins.int
+        format: _builtins.int
+        iteration: _builtins.int
+        """The job iteration at the last change. It differs once a 0.8.0 leader has started a run."""
+        had_schedule: _builtins.bool
+        is_failing: _builtins.bool
+        """Whether a run has failed, and none has succeeded since."""
+        succeeded_at: _builtins.float
+        """When the last successful run ended."""
+        @_builtins.property
+        def entries(self) -> _containers.RepeatedCompositeFieldContainer[Global___Service.Run]:
+            """Oldest first."""
+
+        def __init__(
+            self,
+            *,
+            format: _builtins.int = ...,
+            iteration: _builtins.int = ...,
+            entries: _abc.Iterable[Global___Service.Run] | None = ...,
+            had_schedule: _builtins.bool = ...,
+            is_failing: _builtins.bool = ...,
+            succeeded_at: _builtins.float = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["entries", b"entries", "format", b"format", "had_schedule", b"had_schedule", "is_failing", b"is_failing", "iteration", b"iteration", "succeeded_at", b"succeeded_at"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ID_FIELD_NUMBER: _builtins.int
     META_FIELD_NUMBER: _builtins.int
     SPEC_FIELD_NUMBER: _builtins.int
@@ -734,6 +881,7 @@ class Service(_message.Message):
     MIGRATION_FIELD_NUMBER: _builtins.int
     ADOPTION_FIELD_NUMBER: _builtins.int
     BUILD_FIELD_NUMBER: _builtins.int
+    RUNS_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     pending_delete: _builtins.bool
     amended_version: _builtins.int
@@ -774,6 +922,10 @@ class Service(_message.Message):
     def adoption(self) -> Global___Service.Adoption: ...
     @_builtins.property
     def build(self) -> Global___Service.Build: ...
+    @_builtins.property
+    def runs(self) -> Global___Service.Runs:
+        """Only for a job. The update status of a scheduled job is a rendering of it."""
+
     def __init__(
         self,
         *,
@@ -795,10 +947,11 @@ class Service(_message.Message):
         migration: Global___Service.Migration | None = ...,
         adoption: Global___Service.Adoption | None = ...,
         build: Global___Service.Build | None = ...,
+        runs: Global___Service.Runs | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "build", b"build", "canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "job_status", b"job_status", "meta", b"meta", "migration", b"migration", "origin", b"origin", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "build", b"build", "canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "job_status", b"job_status", "meta", b"meta", "migration", b"migration", "origin", b"origin", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "runs", b"runs", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "all_at_once_version", b"all_at_once_version", "amended_version", b"amended_version", "build", b"build", "canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "id", b"id", "job_status", b"job_status", "meta", b"meta", "migration", b"migration", "origin", b"origin", "pending_delete", b"pending_delete", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "all_at_once_version", b"all_at_once_version", "amended_version", b"amended_version", "build", b"build", "canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "id", b"id", "job_status", b"job_status", "meta", b"meta", "migration", b"migration", "origin", b"origin", "pending_delete", b"pending_delete", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "runs", b"runs", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

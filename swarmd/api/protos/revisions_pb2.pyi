@@ -340,8 +340,10 @@ class StackHistory(_message.Message):
         PINS_FIELD_NUMBER: _builtins.int
         REPLICAS_FIELD_NUMBER: _builtins.int
         STOPPED_FIELD_NUMBER: _builtins.int
+        HAD_SCHEDULE_FIELD_NUMBER: _builtins.int
         replicas: _builtins.int
         stopped: _builtins.bool
+        had_schedule: _builtins.bool
         @_builtins.property
         def pins(self) -> _containers.ScalarMap[_builtins.int, _builtins.str]:
             """Node IDs, by slot."""
@@ -352,10 +354,11 @@ class StackHistory(_message.Message):
             pins: _abc.Mapping[_builtins.int, _builtins.str] | None = ...,
             replicas: _builtins.int = ...,
             stopped: _builtins.bool = ...,
+            had_schedule: _builtins.bool = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["pins", b"pins", "replicas", b"replicas", "stopped", b"stopped"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["had_schedule", b"had_schedule", "pins", b"pins", "replicas", b"replicas", "stopped", b"stopped"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -140,7 +140,7 @@ Global___TaskStats: _TypeAlias = TaskStats  # noqa: Y015
 
 @_typing.final
 class JobSuccess(_message.Message):
-    """The end of the last successful run of a scheduled job. It is deleted with the service."""
+    """The end of the last successful run of a scheduled job, as versions before 0.9.0 stored it."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

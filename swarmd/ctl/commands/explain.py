@@ -245,6 +245,9 @@ def _show_service(
         if not (services.update_in_progress(service) or services.rollback_ended(service)):
             del details["Update"]  # the state has the rest
     show_details(details | {"Closed Ports": port_warnings})
+    if rows := explanations.run_rows(service):
+        click.echo()
+        show_table(("time", "cause", "revision", "attempts", "duration", "outcome"), rows)
     for placement in explanation.waiting:
         reason = placement.reason or "a suitable node is available; waiting for the scheduler"
         click.echo(f"\n{placement.alike} waiting, such as {placement.task_id}: {printable(reason)}")

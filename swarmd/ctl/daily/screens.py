@@ -86,7 +86,7 @@ def _usage(details: Details) -> tuple[str, str]:
 def _cause(program: Program) -> str:
     state, failure = program.state, program.state.last_failure
     if not state.has_problem:
-        return ""
+        return state.reason if state.has_schedule and not state.desired else ""
     if not program.has_crashed:
         return words.brief_error(state.reason or "it has not started yet")
     text = f"{words.brief_error(failure.err or 'failed')} at {words.clock(failure.at)}"

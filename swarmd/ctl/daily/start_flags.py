@@ -183,8 +183,6 @@ def _choose_mode(spec: api.ServiceSpec, flags: Mapping[str, Any], *, is_new: boo
     set_mode(spec, mode)
     if mode.endswith("job"):
         spec.ClearField("update")
-    if "schedule" in flags and not any(name.startswith("restart_") for name in flags):
-        spec.task.restart.condition = api.RestartPolicy.NONE  # as in cron
 
 
 def _clear_lists(spec: api.ServiceSpec, flags: dict[str, Any]) -> None:

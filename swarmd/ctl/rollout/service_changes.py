@@ -21,6 +21,7 @@ from swarmd.ctl.rollout.advisor import warn_of_node_problems
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.unclean_stops import UncleanStops
 from swarmd.rules.display.next_run import format_next_run
+from swarmd.rules.display.runs import describe_last
 from swarmd.rules.jobs import runs
 from swarmd.rules.program_names import name_of
 from swarmd.rules.releases import deployments, revisions
@@ -69,8 +70,8 @@ def _describe_run(operation: Deployment, changed: list[api.Service]) -> str:
     """Return the result of the scheduled job's run that the command started, if it has ended."""
     member = operation.members[0]
     for service in changed if member.change == Deployment.RESTART_SERVICE else ():
-        if services.job_iteration(service) == member.run and not runs.is_running(service):
-            return f"{member.name}: {service.update_status.message}"
+        if services.job_iteration(service) == member.run and not runs.active(service):
+            return f"{member.name}: {describe_last(service)}"
     return ""
 
 
@@ -112,7 +113,7 @@ async def _show_failures(
     scaled = {member.name for member in operation.members if member.change == Deployment.SCALE}
     for name, (service, progress) in results.items():
         with optional():
-            if name in failed and not runs.has_schedule(service):
+            if name in failed and not runs.is_scheduled(service):
                 is_scaling = name in scaled
                 _print(await describe_recovery(control, service, progress, is_scaling=is_scaling))
             elif failed.difference(results):  # a dependency has failed

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import networks
+from swarmd.api import networks, services
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.api.protos.revisions_pb2 import GetSecretMatchRequest
 from swarmd.ctl.client import secret_versions
@@ -35,7 +35,7 @@ from swarmd.rules.labels import (
     STACK_IMAGE,
     VERSION_OF,
 )
-from swarmd.rules.lifecycle import manual_changes
+from swarmd.rules.lifecycle import dependencies, manual_changes
 from swarmd.rules.networking import domains
 from swarmd.rules.releases import artifacts, canaries
 from swarmd.rules.releases.equivalence import keep_stored_form
@@ -276,12 +276,15 @@ async def resolve_specs(
         builds = await asyncio.to_thread(local_images.find_builds, desired, existing)
         if unseen := local_images.describe_unseen(desired, builds):
             warn(unseen)
+    awaited = dependencies.awaited(api.Service(spec=spec) for spec in desired.values())
     for name, spec in desired.items():
         stored = current_specs.get(name, api.ServiceSpec())
         _complete(spec, stored, settings.grants)
         current, build = existing.get(name), builds.get(name)
         if current is not None:
-            if (build and build.is_rebuilt) or stack.restarted_with[name] & changed:
+            runs_once = services.is_job(current) or name in awaited
+            follows = not runs_once and stack.restarted_with[name] & changed
+            if (build and build.is_rebuilt) or follows:
                 spec.task.force_update += 1
             for running in _running_specs(current):
                 postpone_defaults(spec, running, stack)

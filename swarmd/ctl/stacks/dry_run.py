@@ -166,8 +166,8 @@ def _describe_effects(
     elif is_forced:
         yield "Restarts because a dependency changes"
     if services.is_job(current):
-        waits = runs.has_schedule(api.Service(spec=spec)) and not is_forced
-        yield "Applies from the next scheduled run" if waits else "Runs the job again"
+        waits = runs.is_scheduled(current) or runs.has_schedule(api.Service(spec=spec))
+        yield "Applies from the next run" if waits else "Runs the job again"
         return
     names = sorted(replaced, key=natural_sort_key)
     verb = "Reloads" if _only_reloads(current.spec, spec) and not is_forced else "Replaces"

@@ -77,7 +77,7 @@ def unpushed_warnings(specs: Iterable[api.ServiceSpec]) -> list[str]:
 
 def apply(spec: api.ServiceSpec, stored: api.ServiceSpec, build: Build | None) -> None:
     """Record a service's build, unless the manager can add it from a task, without a revision."""
-    has_schedule = runs.has_schedule(api.Service(spec=spec))
+    has_schedule = runs.is_scheduled(api.Service(spec=spec))
     if build and (spec.task != stored.task or _builds.of_spec(stored) or has_schedule):
         build.record(spec)
 
@@ -115,7 +115,7 @@ def _compare(client: Any, service: api.Service, tag: str, image: Mapping[str, An
     recorded = service.spec.annotations.labels.get(labels.IMAGE_ID) or _builds.of_service(service)
     kept = _inspect(client, recorded) if recorded else {}
     image_id = recorded if is_same_build(kept, image) else image["Id"]
-    if runs.has_schedule(service) or stopping.is_stopped(service.spec):
+    if runs.is_scheduled(service) or stopping.is_stopped(service.spec):
         return Build(image_id)  # There is no task to replace.
     # The stored service may lack the build that a task has adopted.
     label = f"{anonymous_volumes.SERVICE_LABEL}={service.id}"

@@ -20,7 +20,9 @@ from swarmd.ctl.output.render import color_state, format_age, format_size
 from swarmd.ctl.output.table import Colored
 from swarmd.ctl.views import states
 from swarmd.rules.display import journal
+from swarmd.rules.display import runs as display_runs
 from swarmd.rules.jobs import runs
+from swarmd.rules.jobs.due_times import LATE_SECONDS
 from swarmd.rules.scheduling import node_problems
 from swarmd.rules.scheduling.engines import EngineKind
 from swarmd.rules.scheduling.node_problems import ProblemKind
@@ -67,8 +69,36 @@ def service_details(
         "ID": service.id,
         "Mode": services.mode(service).replace("_", " "),
         "Tasks": ", ".join(_format_counts(explanation)) or "none",
-        "Update": runs.display_message(update.message) if service.HasField("update_status") else "",
+        "Update": "" if runs.is_scheduled(service) else update.message,
     }
+
+
+def run_rows(service: api.Service) -> list[tuple[str, ...]]:
+    """Return the time, cause, release, attempts, duration and outcome of a job's runs."""
+    return [
+        (
+            words.clock(run.started_at or run.due_at),
+            _describe_cause(run),
+            str(run.revision or "-"),
+            str(run.attempts or "-"),
+            display_runs.duration(run) if run.started_at and run.ended_at else "-",
+            _describe_outcome(run),
+        )
+        for run in runs.read(service).entries
+    ]
+
+
+def _describe_cause(run: runs.Run) -> str:
+    if run.cause == run.SCHEDULE and run.due_at and run.started_at - run.due_at > LATE_SECONDS:
+        return f"schedule ({words.clock(run.due_at)})"
+    return run.Cause.Name(run.cause).lower()
+
+
+def _describe_outcome(run: runs.Run) -> str:
+    text = display_runs.outcome(run)
+    if run.outcome in runs.NOT_RUN and run.ended_at:
+        text += f" until {words.clock(run.ended_at)}"
+    return f"{text}: {run.reason}" if run.reason else text
 
 
 def _format_counts(explanation: ExplainServiceResponse) -> Iterable[str]:
@@ -223,7 +253,7 @@ def journal_rows(entries: Sequence[JournalEntry], nodes: NodeNames) -> list[tupl
             words.clock(times.seconds(entry.at)),
             journal.display_event(entry),
             _format_subject(entry, nodes),
-            journal.display_reason(entry),
+            entry.why,
         )
         for entry in entries
     ]

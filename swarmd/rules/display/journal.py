@@ -3,7 +3,6 @@
 from typing import Final
 
 from swarmd.api.protos.journal_pb2 import JournalEntry
-from swarmd.rules.jobs import runs
 
 _EVENT_NAMES: Final = {
     "placed": "assigned",
@@ -19,10 +18,3 @@ _EVENT_NAMES: Final = {
 def display_event(entry: JournalEntry) -> str:
     """Return the name to show for the entry's event."""
     return _EVENT_NAMES.get(entry.what, entry.what)
-
-
-def display_reason(entry: JournalEntry) -> str:
-    """Return the text to show for the entry's reason."""
-    if entry.what == "run":
-        return runs.display_message(runs.RUN + entry.why).removeprefix(runs.RUN)
-    return entry.why

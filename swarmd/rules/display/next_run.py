@@ -24,7 +24,7 @@ def find_next_run(service: api.Service, now: float) -> float | str:
 
 def _find_scheduled_run(service: api.Service, now: float) -> float | str:
     # These modules add about 10% to the import time, and few services have a schedule.
-    from swarmd.rules.jobs import runs, schedules  # noqa: PLC0415
+    from swarmd.rules.jobs import due_times, runs, schedules  # noqa: PLC0415
 
     try:
         schedule = schedules.read(service.spec)
@@ -35,7 +35,7 @@ def _find_scheduled_run(service: api.Service, now: float) -> float | str:
     if schedule.paused:
         return "paused"
     if runs.has_schedule(service):
-        due = runs.next_at(service, schedule, now)
+        due = due_times.next_at(service, schedule, now)
     else:
         due = schedule.next_after(now)
     if due is None:

@@ -1,1 +1,1 @@
-"""Rules for scheduled jobs."""
+"""Rules for jobs: their schedules, their runs, and the outcomes of those."""

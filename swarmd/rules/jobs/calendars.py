@@ -73,19 +73,21 @@ def _parse_name(name: str, zone: tzinfo) -> NextAfter:
 def _parse_fields(parts: list[str], zone: tzinfo) -> NextAfter:
     if len(parts) not in (5, 6):
         raise ValueError(f"expected five or six fields, got {len(parts)}: {_FIELDS}")
-    fields = " ".join("*" if part == "?" else part for part in parts)
+    parts = ["*" if part == "?" else part for part in parts]
     try:
-        CronSim(fields, datetime.fromtimestamp(0, zone))
+        seconds = sorted(CronSim(" ".join(parts), datetime.fromtimestamp(0, zone)).seconds)
     except CronSimError as error:
         reason = str(error).lower()
         if "day-of-month" in reason:
             reason += ", or the day does not exist in these months"
         raise ValueError(f"{reason}; the fields are {_FIELDS}") from error
 
+    # CronSim follows Debian's rules for daylight saving time only without a field for seconds.
+    fields = " ".join(parts[-5:])
+
     def next_after(timestamp: float) -> float | None:
-        candidates = map(
-            datetime.timestamp, CronSim(fields, datetime.fromtimestamp(timestamp, zone))
-        )
+        minutes = CronSim(fields, datetime.fromtimestamp(timestamp - seconds[-1], zone))
+        candidates = (minute.timestamp() + second for minute in minutes for second in seconds)
         # During the hour that repeats when daylight saving ends, the first may be in the past.
         return next((candidate for candidate in candidates if candidate > timestamp), None)
 

@@ -1,99 +1,142 @@
-"""The run state of a scheduled job, stored in its service object.
+"""The runs of a job, which are recorded in its service.
 
-The result of the last run is stored in the update status, which Docker clients display. The job
-status contains the run number and the time up to which the schedule has been processed.
+The orchestrators create tasks only for a recorded run, and only `begin` records one. A job without
+a schedule keeps the tasks of its run until its spec changes, because its dependents and Docker's
+clients read the result from them.
 
 Functions that modify a service do so in place, so callers must pass their own copy.
 """
 
-import re
-from collections.abc import Iterable
-from typing import Final
+from typing import Final, TypeAlias
 
 from swarmd import api
-from swarmd.api import services, tasks, times
-from swarmd.api.conditions import UpdateCondition
-from swarmd.api.task_labels import TaskLabel
-from swarmd.errors import InvalidArgumentError
+from swarmd.api import images, services, times
+from swarmd.errors import FailedPreconditionError
 from swarmd.rules import labels
-from swarmd.rules.jobs.schedules import Missed, Overlap, Schedule, read
-from swarmd.rules.lifecycle import stopping
+from swarmd.rules.jobs import update_status
+from swarmd.rules.lifecycle import node_loss, stopping
 from swarmd.rules.settings import options
 
+Run: TypeAlias = api.Service.Run
+Runs: TypeAlias = api.Service.Runs
+Cause: TypeAlias = api.Service.Run.Cause.ValueType
+Outcome: TypeAlias = api.Service.Run.Outcome.ValueType
+
+MAX_ENTRIES: Final = 20
+"""The number of runs that a job remembers."""
 FAILURE_VARIABLE: Final = "SWARMD_FAILURE"
-LATE_SECONDS: Final = 60.0
-"""A run that is overdue by more than this was missed. A leader change takes less time."""
-
-CLOCK_JUMP_SECONDS: Final = 3 * 3600.0
-"""As in cron, a larger step back is a correction, and the new time applies immediately."""
-
-BY_SCHEDULE: Final = "by its schedule"
-BY_COMMAND: Final = "by command"
-RUN: Final = "run "
-"""The prefix of a run's status message, followed by the run number."""
-WAITS: Final = "no run yet: it waits for its schedule"
-STOPPED: Final = "the job was stopped"
-"""The failure of a run that `service stop` has cancelled."""
-_TIMING_LABELS: Final = (labels.CRON, labels.CRON_TIMEZONE, labels.CRON_PAUSED)
-_State = api.UpdateStatus.UpdateState
-_BEFORE_SCHEDULE: Final = "before there was a schedule"
-
-# Managers of other releases match on the stored messages, so they are reworded only for display.
-_DISPLAY_TEXT: Final = {
-    f"began {BY_SCHEDULE}": "started on schedule",
-    f"began {BY_COMMAND}": "started manually",
-    f"began {_BEFORE_SCHEDULE}": "started before the schedule was added",
-    UpdateCondition.RUN_SKIPS.text(""): "; overlapping runs are skipped",
-    UpdateCondition.RUN_QUEUES.text(""): "; the next run is queued",
-}
-
-
-def display_message(message: str) -> str:
-    """Return the text to show for a stored run message. Other messages are returned unchanged."""
-    if message == WAITS:
-        return "waiting for the first scheduled run"
-    if re.match(rf"{RUN}\d+ began ", message):
-        for stored, displayed in _DISPLAY_TEXT.items():
-            message = message.replace(stored, displayed)
-    return message
+FAILURES: Final = frozenset({Run.FAILED, Run.TIMED_OUT, Run.INTERRUPTED})
+NOT_RUN: Final = frozenset({Run.SKIPPED, Run.MISSED})
+DISABLED: Final = "set its replicas and their concurrency to at least 1"
+_FORMAT: Final = 1
 
 
 def has_schedule(service: api.Service | None) -> bool:
-    """Return whether the service is a scheduled job."""
+    """Return whether the service is a job whose spec has a schedule."""
     return services.is_job(service) and labels.CRON in service.spec.annotations.labels  # type: ignore[union-attr]
 
 
-def is_running(service: api.Service) -> bool:
-    """Return whether a run is in progress."""
-    return service.update_status.state == _State.UPDATING
+def is_scheduled(service: api.Service | None) -> bool:
+    """Return whether the job has or once had a schedule, so that no change of its spec runs it."""
+    return service is not None and (service.runs.had_schedule or has_schedule(service))
 
 
-def is_failure_hook(task: api.Task) -> bool:
-    """Return whether the task runs the job's on-failure command."""
-    return TaskLabel.FAILURE_HOOK.is_set(task)
+def is_disabled(spec: api.ServiceSpec) -> bool:
+    """Return whether a job's settings allow no execution. A stop only pauses a schedule."""
+    job = spec.replicated_job
+    if spec.HasField("replicated_job"):
+        return not (job.max_concurrent and job.total_completions)
+    return stopping.is_stopped(spec) and labels.CRON not in spec.annotations.labels
 
 
-def has_failed(service: api.Service) -> bool:
-    """Return whether the last run of a scheduled job failed."""
-    if not has_schedule(service):
+def check_enabled(spec: api.ServiceSpec) -> None:
+    """Raise FailedPreconditionError for a job that cannot run, even on request."""
+    if is_disabled(spec):
+        raise FailedPreconditionError(f"{spec.annotations.name} cannot run: {DISABLED}")
+
+
+def follows_docker(service: api.Service) -> bool:
+    """Return whether the service runs containers that one of Docker's clients has defined."""
+    return not (
+        images.is_host(service.spec.task.container.image)
+        or is_scheduled(service)
+        or service.HasField("deployed_scale")
+        or labels.STARTED_BY in service.spec.annotations.labels
+    )
+
+
+def repeats_interrupted(service: api.Service) -> bool:
+    """Return whether a run starts over after it has ended with its node or engine."""
+    return (
+        follows_docker(service)
+        or options.of_service(service.spec).run_at_boot
+        or node_loss.asks_for_replacement(service.spec)
+    )
+
+
+def is_recorded(service: api.Service) -> bool:
+    """Return False if a leader before 0.9.0 was the last to start or end one of the job's runs."""
+    record = service.runs
+    if not record.format or record.iteration != services.job_iteration(service):
         return False
-    status = service.update_status
-    if status.state == _State.PAUSED:
-        return True
-    # A spec change resets the state for Docker's clients, and keeps the message.
-    if UpdateCondition.RUN_CANCELLED.holds(status):
-        return UpdateCondition.RUN_FOLLOWS_FAILURE.holds(status)
-    return UpdateCondition.RUN_FAILED.holds(status)
+    is_updating = service.update_status.state == api.UpdateStatus.UPDATING
+    return not has_schedule(service) or is_updating == _is_active(_last(record))
 
 
-def follows_failure(service: api.Service) -> bool:
-    """Return whether a run is in progress, and the last one that has finished failed."""
-    return is_running(service) and UpdateCondition.RUN_FOLLOWS_FAILURE.holds(service.update_status)
+def read(service: api.Service) -> Runs:
+    """Return the record of a job's runs. Do not modify it."""
+    if not services.is_job(service) or is_recorded(service):
+        return service.runs
+    record = Runs()
+    record.CopyFrom(service.runs)
+    record.format, record.iteration = _FORMAT, services.job_iteration(service)
+    if (previous := _last(record)) and _is_active(previous):
+        previous.outcome = Run.UNKNOWN
+    if has_schedule(service):
+        record.had_schedule = True
+        update_status.parse(service, record)
+    elif not (is_disabled(service.spec) or _is_skipped(service)):
+        started_at = times.seconds(service.job_status.last_execution)
+        record.entries.add(number=record.iteration, started_at=started_at)
+    return record
+
+
+def last(service: api.Service) -> Run | None:
+    """Return the job's newest run, without regard to the due times that got none."""
+    return _last(read(service))
+
+
+def active(service: api.Service) -> Run | None:
+    """Return the run that is in progress."""
+    run = last(service)
+    return run if _is_active(run) else None
 
 
 def is_idle(service: api.Service) -> bool:
-    """Return whether a scheduled job is between runs, so that none of its tasks should run."""
-    return has_schedule(service) and not is_running(service)
+    """Return whether the service is a job that has no run to which its tasks belong."""
+    if not services.is_job(service):
+        return False
+    run = last(service)
+    if is_scheduled(service):
+        return not _is_active(run)
+    has_run = run is not None and run.number == services.job_iteration(service)
+    return not (has_run or _is_skipped(service))
+
+
+def has_failed(service: api.Service) -> bool:
+    """Return whether a run has failed, none has succeeded since, and none is in progress."""
+    return read(service).is_failing and not active(service)
+
+
+def was_interrupted(service: api.Service) -> bool:
+    """Return whether the run that the job's current tasks belong to was interrupted."""
+    run = last(service) or Run()
+    return run.outcome == Run.INTERRUPTED and run.number == services.job_iteration(service)
+
+
+def follows_failure(service: api.Service) -> bool:
+    """Return whether a scheduled job has an active run, and the last finished one failed."""
+    return is_scheduled(service) and read(service).is_failing and bool(active(service))
 
 
 def oldest_kept(service: api.Service) -> int | None:
@@ -101,166 +144,75 @@ def oldest_kept(service: api.Service) -> int | None:
     keep = options.of_service(service.spec).schedule_keep
     if not has_schedule(service) or keep is None:
         return None
-    return services.job_iteration(service) - keep + (not is_running(service))
+    return services.job_iteration(service) - keep + (not active(service))
 
 
-def started_at(service: api.Service) -> float:
-    return times.seconds(service.update_status.started_at)
+def edit(service: api.Service) -> Runs:
+    """Return the job's own record. Call `publish` after changing it."""
+    if not is_recorded(service):
+        service.runs.CopyFrom(read(service))
+    return service.runs
 
 
-def next_at(service: api.Service, schedule: Schedule, now: float) -> float | None:
-    """Return the time of the next run, or None if the schedule is paused or exhausted.
-
-    A time at or before `now` means that a run is due.
-    """
-    if schedule.paused:
-        return None
-    due = schedule.next_after(_processed_until(service))
-    ended = times.seconds(service.update_status.completed_at)
-    if due is not None and due <= ended:  # it was due during the previous run
-        if schedule.overlap is Overlap.QUEUE:
-            return due
-        if schedule.overlap is Overlap.SKIP:
-            due = schedule.next_after(ended)
-    if due is not None and due < now - LATE_SECONDS and schedule.missed is Missed.SKIP:
-        due = schedule.next_after(now - LATE_SECONDS)
-    return due
+def publish(service: api.Service) -> None:
+    """Complete a change of the record, and render it for Docker's clients."""
+    record = service.runs
+    record.format, record.iteration = _FORMAT, services.job_iteration(service)
+    record.had_schedule = is_scheduled(service)
+    while len(record.entries) > MAX_ENTRIES:
+        del record.entries[1 if record.entries[0] == _last(record) else 0]
+    if record.had_schedule:
+        service.update_status.CopyFrom(update_status.render(service, _last(record)))
 
 
-def overdue_at(service: api.Service) -> float | None:
-    """Return when two scheduled runs in a row will have found an unfinished run."""
-    try:
-        schedule = read(service.spec) if has_schedule(service) and is_running(service) else None
-    except InvalidArgumentError:  # an early release has stored it
-        return None
-    if schedule is None or schedule.paused:
-        return None
-    if UpdateCondition.RUN_REPLACES_AGAIN.holds(service.update_status):
-        return started_at(service)
-    first = schedule.next_after(_processed_until(service))
-    return None if first is None else schedule.next_after(first)
-
-
-def wait_for_first(service: api.Service) -> None:
-    """Mark a new job as completed, so that Docker clients do not wait for its first run."""
-    service.update_status.state = _State.COMPLETED
-    service.update_status.message = WAITS
-
-
-def begin(service: api.Service, now: float, cause: str) -> int:
-    """Start the next run and return its number."""
-    job, status = service.job_status, service.update_status
-    if has_failed(service) or follows_failure(service):
-        cause = UpdateCondition.RUN_FOLLOWS_FAILURE.text(cause)
-    job.job_iteration.index += 1
-    job.last_execution.CopyFrom(times.timestamp(now))
-    status.Clear()
-    status.state = _State.UPDATING
-    status.started_at.CopyFrom(times.timestamp(now))
-    status.message = f"{RUN}{job.job_iteration.index} began {cause}"
-    return job.job_iteration.index
-
-
-def end(service: api.Service, now: float, failure: str = "") -> None:
-    """Finish the current run. `failure` is the reason if it failed."""
-    status = service.update_status
-    duration = times.format_duration(max(0.0, now - started_at(service)))
-    outcome = f"{RUN}{services.job_iteration(service)} {'failed' if failure else 'completed'}"
-    status.state = _State.PAUSED if failure else _State.COMPLETED
-    status.completed_at.CopyFrom(times.timestamp(now))
-    status.message = f"{outcome} after {duration}{f': {failure}' if failure else ''}"
-
-
-def report_overlap(service: api.Service, schedule: Schedule) -> bool:
-    """Add the overlap policy to the status message, and return whether the message changed."""
-    queues = schedule.overlap is Overlap.QUEUE
-    condition = UpdateCondition.RUN_QUEUES if queues else UpdateCondition.RUN_SKIPS
-    if condition.holds(service.update_status):
-        return False
-    service.update_status.message = condition.text(service.update_status.message)
-    return True
-
-
-def is_ahead(service: api.Service, schedule: Schedule, now: float) -> bool:
-    """Return whether the clock was set back far enough that the schedule must be reset.
-
-    This applies after a large jump, or if waiting would skip more than one run. As in cron, a job
-    with a fixed time then does not run twice, and a job that runs every minute keeps running.
-    """
-    until = _processed_until(service)
-    if schedule.overlap is Overlap.SKIP:  # runs that are due before the last one ended are skipped
-        until = max(until, times.seconds(service.update_status.completed_at))
-    if until <= now or until > now + CLOCK_JUMP_SECONDS:
-        return until > now
-    first = schedule.next_after(now)
-    second = None if first is None else schedule.next_after(first)
-    return second is not None and second <= until
-
-
-def reset_schedule(service: api.Service, now: float) -> None:
-    """Discard the runs due before `now`, after a change of the schedule or the clock.
-
-    Start and completion times in the future are set to `now`.
-    """
-    service.job_status.last_execution.CopyFrom(times.timestamp(now))
-    status = service.update_status
-    for timestamp in (status.started_at, status.completed_at):
-        if times.seconds(timestamp) > now:
-            timestamp.CopyFrom(times.timestamp(now))
-
-
-def apply_spec_change(
-    service: api.Service, old: api.Service, now: float, *, is_failing: bool = False
+def begin(
+    service: api.Service, cause: Cause, now: float, revision: int, due_at: float = 0.0
 ) -> None:
-    """Update the run state after a spec change.
-
-    A forced update starts a run, as for any job. Other updates wait for the schedule.
-    `is_failing` means that an attempt of the active run has failed.
-    """
-    service.update_status.CopyFrom(old.update_status)
-    if service.spec.task.force_update != old.spec.task.force_update:
-        begin(service, now, BY_COMMAND)
-    elif not has_schedule(old):
-        _add_schedule(service, old, now)
-    else:
-        if not is_running(old):
-            service.update_status.state = _State.COMPLETED  # else clients report a failed update
-        if _timing(service) != _timing(old):
-            reset_schedule(service, now)
-        if is_running(old) and stopping.is_stopped(service.spec):
-            after_failure = UpdateCondition.RUN_FOLLOWS_FAILURE.text(STOPPED)
-            end(service, now, after_failure if is_failing or follows_failure(old) else STOPPED)
+    """Record a new run, in place of the active one if there is any."""
+    end(service, Run(outcome=Run.REPLACED, ended_at=now))
+    record = edit(service)
+    if is_scheduled(service):
+        service.job_status.job_iteration.index += 1
+    service.job_status.last_execution.CopyFrom(times.timestamp(now))
+    number = services.job_iteration(service)
+    record.entries.add(number=number, cause=cause, due_at=due_at, started_at=now, revision=revision)
+    publish(service)
 
 
-def _add_schedule(service: api.Service, old: api.Service, now: float) -> None:
-    """Treat the job's last iteration as an active run. The orchestrator detects if it is over."""
-    status = service.update_status
-    status.Clear()
-    status.state = _State.UPDATING
-    status.started_at.CopyFrom(old.job_status.last_execution)
-    status.message = f"{RUN}{services.job_iteration(service)} began {_BEFORE_SCHEDULE}"
-    reset_schedule(service, now)
+def end(service: api.Service, result: Run) -> None:
+    """Add a result to the active run, if there is one."""
+    if active(service):
+        set_result(service, result)
 
 
-def _timing(service: api.Service) -> list[str]:
-    service_labels = service.spec.annotations.labels
-    return [service_labels.get(name, "") for name in _TIMING_LABELS]
+def set_result(service: api.Service, result: Run) -> None:
+    """Add a result to the newest run, in place of an earlier one."""
+    record = edit(service)
+    run = _last(record)
+    assert run is not None
+    run.reason = ""
+    run.MergeFrom(result)
+    if run.outcome == Run.SUCCEEDED:
+        record.is_failing, record.succeeded_at = False, run.ended_at
+    elif run.outcome in FAILURES or (run.outcome == Run.CANCELLED and run.reason):
+        record.is_failing = True  # A cancelled run has a reason only if it was failing.
+    publish(service)
 
 
-def _processed_until(service: api.Service) -> float:
-    return times.seconds(service.job_status.last_execution) or times.seconds(
-        service.meta.created_at
-    )
+def add_not_run(service: api.Service, entry: Run) -> None:
+    """Record that nothing ran."""
+    edit(service).entries.append(entry)
+    publish(service)
 
 
-def is_finished_job(service: api.Service, service_tasks: Iterable[api.Task]) -> bool:
-    """Return whether the service is a job without a schedule that has completed or failed."""
-    if not services.is_job(service) or has_schedule(service):
-        return False
-    iteration = services.job_iteration(service)
-    current = [task for task in service_tasks if task.job_iteration.index == iteration]
-    has_all_slots = (
-        len({task.slot for task in current}) >= service.spec.replicated_job.total_completions
-    )
-    has_failed = any(not tasks.is_wanted_job(task) for task in current)
-    return bool(current) and all(map(tasks.is_terminal, current)) and (has_all_slots or has_failed)
+def _last(record: Runs) -> Run | None:
+    return next((run for run in reversed(record.entries) if run.outcome not in NOT_RUN), None)
+
+
+def _is_active(run: Run | None) -> bool:
+    return run is not None and run.outcome == Run.ACTIVE
+
+
+def _is_skipped(service: api.Service) -> bool:
+    restored = service.migration.restored
+    return restored.skipped and restored.job_iteration == services.job_iteration(service)

@@ -39,7 +39,7 @@ def is_met(condition: Condition, one: api.Service | None, found: Iterable[api.Ta
     A run that a rollback repeats has completed even if it fails.
     """
     service = one  # the parameter names are public
-    if service is None or runs.has_schedule(service):
+    if service is None or runs.is_scheduled(service):
         return True
     if services.is_replicated(service) and not service.spec.replicated.replicas:
         return True
@@ -83,6 +83,14 @@ def is_restored(service: api.Service) -> bool:
 def is_skipped(service: api.Service) -> bool:
     """Return whether the job's current tasks complete without running."""
     return service.migration.restored.skipped and is_restored(service)
+
+
+def skips_rollbacks(service: api.Service, *earlier: api.ServiceSpec) -> bool:
+    """Return whether a rollback leaves a job or migration out. Its spec may predate the option."""
+    values = {options.of_service(spec).skip_on_rollback for spec in (service.spec, *earlier)}
+    if options.of_service(service.spec).run_at_boot:
+        return False  # Only a task that has run on a node runs again at its boot.
+    return True in values or not (False in values or runs.follows_docker(service))
 
 
 def _has_failed(task: api.Task) -> bool:

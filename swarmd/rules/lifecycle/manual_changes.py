@@ -63,7 +63,7 @@ def merge(
     for name, spec in specs.items():
         if (service := existing.get(name)) is None:
             continue
-        if stopping.is_off(spec) and service.id not in active and not runs.has_schedule(service):
+        if stopping.is_off(spec) and service.id not in active and not runs.is_scheduled(service):
             continue  # a manual start ends when the program exits
         if name not in needed or stopping.is_off(spec):
             result.specs[name] = kept[name]

@@ -40,6 +40,12 @@ def has_other_policy(spec: api.ServiceSpec) -> bool:
     return is_set and not is_at_most_one(spec)
 
 
+def asks_for_replacement(spec: api.ServiceSpec) -> bool:
+    """Return whether the service sets the policy `replace` itself."""
+    is_set = _is_set("node_loss", spec.annotations)
+    return is_set and options.of_service(spec).node_loss is NodeLoss.REPLACE
+
+
 def can_guard_jobs(node: api.Node) -> bool:
     return JOB_GUARD in node.description.engine.plugins
 

@@ -7,7 +7,7 @@ from collections.abc import Collection
 
 from swarmd import api
 from swarmd.api import services, tasks
-from swarmd.rules.jobs import runs
+from swarmd.rules.jobs import outcomes, runs
 from swarmd.rules.lifecycle import dependencies, stopping
 from swarmd.rules.settings import options
 
@@ -16,7 +16,7 @@ def to_stop(
     service: api.Service, service_tasks: Collection[api.Task], *, is_awaited: bool
 ) -> api.ServiceSpec | None:
     """Return the stopped spec, or None if the service is stopped or will never run by itself."""
-    has_finished = runs.is_finished_job(service, service_tasks) or (
+    has_finished = _is_finished_job(service, service_tasks) or (
         is_awaited and _has_completed(service, service_tasks)
     )
     if has_finished and not options.of_service(service.spec).run_at_boot:
@@ -52,7 +52,8 @@ def to_start(
     if (is_awaited or services.is_job(service)) and _has_completed(service, service_tasks):
         repeats = services.is_job(service) and options.of_service(service.spec).run_at_boot
         return forced(service.spec) if is_named and repeats else None
-    return forced(service.spec) if runs.is_finished_job(service, service_tasks) else service.spec
+    is_retried = _is_finished_job(service, service_tasks) and (is_named or is_awaited)
+    return forced(service.spec) if is_retried else service.spec
 
 
 def is_starting(service: api.Service, service_tasks: Collection[api.Task]) -> bool:
@@ -69,7 +70,15 @@ def forced(spec: api.ServiceSpec) -> api.ServiceSpec:
     return result
 
 
+def _is_finished_job(service: api.Service, service_tasks: Collection[api.Task]) -> bool:
+    """Return whether a job without a schedule has a result, even if that is not recorded yet."""
+    if not services.is_job(service) or runs.is_scheduled(service) or runs.is_disabled(service.spec):
+        return False
+    own = outcomes.of_run(service, service_tasks)
+    return not runs.active(service) or bool(outcomes.find_result(service, own, lambda _: None))
+
+
 def _has_completed(service: api.Service, service_tasks: Collection[api.Task]) -> bool:
-    if runs.has_schedule(service) or any(map(tasks.is_wanted, service_tasks)):
+    if runs.is_scheduled(service) or any(map(tasks.is_wanted, service_tasks)):
         return False
     return dependencies.is_met(dependencies.Condition.COMPLETED, service, service_tasks)

@@ -9,6 +9,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import conditions, images, tasks, times
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.backoff import Backoff
 from swarmd.rules import defaults, supervisor_programs
@@ -32,7 +33,7 @@ _Condition = api.RestartPolicy.RestartCondition
 
 def should_restart(task: api.Task, attempts: int) -> bool:
     """Return whether the task runs again, given the attempts already used within its window."""
-    if tasks.is_stopped_replica(task):
+    if tasks.is_stopped_replica(task) or is_cut_short(task):
         return False
     if tasks.is_excused(task):
         return True
@@ -44,6 +45,23 @@ def should_restart(task: api.Task, attempts: int) -> bool:
         return False
     max_attempts = task.spec.restart.max_attempts
     return max_attempts == 0 or attempts < max_attempts
+
+
+def is_cut_short(task: api.Task) -> bool:
+    """Return whether a task that runs only once may have started, and has no exit of its own.
+
+    For a task that has not ended, the answer applies if its node is lost now.
+    """
+    if not TaskLabel.RUNS_ONCE.is_set(task):
+        return False
+    status = task.status
+    if tasks.is_assigned(task):
+        return task.desired_state > api.TaskState.READY
+    if status.state == api.TaskState.SHUTDOWN:
+        return tasks.was_stopped_by_shutdown(task) or status.HasField("container")
+    if status.state == api.TaskState.FAILED:
+        return tasks.was_interrupted(task) or TaskCondition.OUTCOME_UNKNOWN.holds(status)
+    return status.state == api.TaskState.ORPHANED
 
 
 def runs_once(service: api.Service) -> bool:

@@ -9,8 +9,10 @@ from typing import Final
 from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.api.conditions import TaskCondition
+from swarmd.rules.display.runs import describe_last
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import moves
+from swarmd.rules.lifecycle.stopping import is_stopped
 from swarmd.rules.replicas.slots import Facts, counts
 from swarmd.rules.replicas.state import WORKING, Cause, Replica, State
 from swarmd.rules.replicas.summary import Summary
@@ -79,8 +81,8 @@ def evaluate(
     the tasks that were running when the wait began; earlier failures in their slots are ignored.
     A manager passes its `facts` for the nodes, the time and the circuit breaker.
     """
-    if runs.has_schedule(service):  # deployment does not wait for scheduled runs
-        return Progress(Verdict.CONVERGED, 0, 0, is_final=True)
+    if runs.is_scheduled(service) or (runs.is_idle(service) and not is_stopped(service.spec)):
+        return Progress(Verdict.CONVERGED, 0, 0, is_final=True)  # There is no run to wait for.
     available = {node_id: api.Node() for node_id in node_ids}
     facts = facts or Facts(service, service_tasks, available)
     facts = replace(facts, service=service, tasks=service_tasks, steady=already_running)
@@ -114,10 +116,12 @@ def evaluate(
         verdict, is_final = Verdict.FAILED, any(_is_current(service, task) for task in ended)
     elif len(converged) == len(slots) == desired:
         verdict, is_final = Verdict.CONVERGED, _is_convergence_final(service, converged)
+    elif runs.was_interrupted(service):
+        verdict, is_final, reasons = Verdict.FAILED, True, (describe_last(service),)
     else:
         verdict = Verdict.WAITING
-        if services.is_replicated_job(service) and not service.spec.replicated_job.max_concurrent:
-            reasons = (*reasons, "no task can start, because --max-concurrent is 0")
+        if services.is_job(service) and runs.is_idle(service):
+            reasons = (*reasons, "it was stopped")
     any_running = any(slot.state is SlotState.RUNNING for slot in slots)
     goal = "complete" if services.is_job(service) or (converged and not any_running) else "running"
     task_ids = frozenset(slot.last.id for slot in slots if not slot.is_proven)

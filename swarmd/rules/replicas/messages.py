@@ -41,7 +41,8 @@ def program(summary: Summary, replica: Replica | None = None, limit: int = 0) ->
         state.running, state.desired = int(replica.is_serving), 1
         state.has_problem = replica.has_problem
     worst = replica or summary.worst
-    started_at = runs.started_at(service) if runs.has_schedule(service) else 0.0
+    run = runs.last(service) if runs.is_scheduled(service) else None
+    started_at = run.started_at if run else 0.0
     is_recovering = runs.follows_failure(service) and state.state == State.FAILED
     return Program(
         state=state,

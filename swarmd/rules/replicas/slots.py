@@ -11,7 +11,6 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.protos.states_pb2 import ServiceRecord
 from swarmd.api.task_labels import TaskLabel
-from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import task_restarts
 
 _State: Final = api.TaskState
@@ -95,13 +94,18 @@ def _of_current_run(facts: Facts) -> Iterable[api.Task]:
         return facts.tasks
     iteration = services.job_iteration(facts.service)
     current = (task for task in facts.tasks if task.job_iteration.index == iteration)
-    return (task for task in current if not runs.is_failure_hook(task))
+    return (task for task in current if not tasks.is_failure_hook(task))
 
 
 def _is_active(task: api.Task, facts: Facts) -> bool:
     if not tasks.is_wanted_job(task) or task.status.state == task.desired_state == _State.COMPLETE:
         return False
-    return not (facts.is_local and tasks.has_outcome(task)) or may_restart(task)
+    return not (facts.is_local and _has_result(task)) or may_restart(task)
+
+
+def _has_result(task: api.Task) -> bool:
+    is_cut_short = tasks.is_terminal(task) and task_restarts.is_cut_short(task)
+    return is_cut_short or tasks.has_outcome(task)
 
 
 def may_restart(task: api.Task) -> bool:
@@ -117,11 +121,11 @@ def _stays_ended(slot: Slot) -> bool:
     if tasks.is_stopped_replica(task):
         return True
     if facts.is_local:
-        return tasks.has_outcome(task) and not may_restart(task)
+        return _has_result(task) and not may_restart(task)
     if services.is_per_node(facts.service):
         is_eligible = task.spec.placement == facts.service.spec.task.placement
         has_node = nodes.can_keep_tasks(facts.nodes.get(task.node_id))
-        return tasks.has_outcome(task) and is_eligible and has_node
+        return _has_result(task) and is_eligible and has_node
     return (
         tasks.has_outcome(task)
         or services.is_job(facts.service)

@@ -11,6 +11,7 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.api.task_labels import StartReason, TaskLabel
 from swarmd.api.tasks import Impairment
 from swarmd.rules import defaults, supervisor_programs
+from swarmd.rules.jobs.outcomes import describe_interruption
 from swarmd.rules.lifecycle import moves, task_restarts
 from swarmd.rules.replicas import failures, loops
 from swarmd.rules.replicas.slots import Slot, may_restart
@@ -236,6 +237,13 @@ RULES: Final[tuple[Rule, ...]] = (
         _has_succeeded,
         State.EXITED,
         lambda r: f"{_exit(r)}; not restarted",
+    ),
+    Rule(
+        "It belongs to a job or migration, and was interrupted",
+        lambda r: not r.slot.active and task_restarts.is_cut_short(r.task),
+        State.FAILED,
+        lambda r: f"interrupted: {describe_interruption(r.task)}",
+        Cause.NOT_RESTARTED,
     ),
     Rule(
         "It has failed, and is not restarted",

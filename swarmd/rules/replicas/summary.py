@@ -6,9 +6,10 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from swarmd.api import nodes, services, tasks, times
-from swarmd.api.conditions import TaskCondition, UpdateCondition
+from swarmd.api.conditions import TaskCondition
 from swarmd.rules import defaults, labels
-from swarmd.rules.jobs import runs
+from swarmd.rules.display.runs import describe, describe_last
+from swarmd.rules.jobs import due_times, outcomes, runs
 from swarmd.rules.lifecycle import breakers, stopping, task_restarts
 from swarmd.rules.releases import canaries, revisions
 from swarmd.rules.replicas import failures, releases, slots
@@ -16,6 +17,7 @@ from swarmd.rules.replicas._proof import seconds_to_proof
 from swarmd.rules.replicas.failures import Failure
 from swarmd.rules.replicas.slots import Facts
 from swarmd.rules.replicas.state import PROBLEMS, SEVERITY, WORKING, Replica, State
+from swarmd.rules.settings import options
 
 _RECOVERY_SECONDS: Final = 1.0  # between the checks of a task that may outlast its crash loop
 
@@ -111,7 +113,7 @@ class Summary:
     @cached_property
     def expires_at(self) -> float:
         """When the state can change although no object does."""
-        now, due = self.facts.now or 0.0, runs.overdue_at(self.service)
+        now, due = self.facts.now or 0.0, due_times.overdue_at(self.service)
         failing = (item for item in self.not_working if item.state is State.FAILING)
         if any(tasks.is_running(item.slot.newest) for item in failing):
             return now + _RECOVERY_SECONDS
@@ -124,9 +126,9 @@ class Summary:
 
     @property
     def has_schedule(self) -> bool:
-        """Whether the service is a scheduled job, or has the labels of swarm-cronjob."""
+        """Whether the service is or was a scheduled job, or has the labels of swarm-cronjob."""
         return (
-            runs.has_schedule(self.service)
+            runs.is_scheduled(self.service)
             or labels.CRONJOB in self.service.spec.annotations.labels
         )
 
@@ -153,16 +155,43 @@ def _describe_worst(summary: Summary) -> str:
 
 
 def _message(summary: Summary) -> str:
-    return runs.display_message(summary.service.update_status.message)
+    return summary.service.update_status.message
+
+
+def _describe_stop(summary: Summary) -> str:
+    return "; ".join(
+        filter(None, (_describe_cancelled(summary), f"run `swarmd start {summary.name}`"))
+    )
+
+
+def _describe_cancelled(summary: Summary) -> str:
+    run = runs.last(summary.service)
+    return describe_last(summary.service) if run and run.outcome == run.CANCELLED else ""
+
+
+def _describe_idle(summary: Summary) -> str:
+    cause = "its schedule was removed" if summary.has_schedule else "a rollback did not run it"
+    return f"{cause}; `swarmd restart {summary.name}` runs it"
+
+
+def _describe_schedule(summary: Summary) -> str:
+    """Return what an idle scheduled job has left undone."""
+    service = summary.service
+    if options.of_service(service.spec).schedule_paused:
+        return "its schedule is paused"
+    entries = runs.read(service).entries
+    if entries and entries[-1].outcome in runs.NOT_RUN:
+        return f"a scheduled run {describe(entries[-1])}"
+    return _describe_cancelled(summary)
 
 
 def _is_overdue(summary: Summary) -> bool:
-    due = runs.overdue_at(summary.service)
+    due = due_times.overdue_at(summary.service)
     return due is not None and due <= (summary.facts.now or 0.0)
 
 
 def _describe_overdue(summary: Summary) -> str:
-    if UpdateCondition.RUN_REPLACES_AGAIN.holds(summary.service.update_status):
+    if due_times.keeps_being_replaced(summary.service):
         return "its last two runs were replaced before they ended: fix them, or run it less often"
     text = f"scheduled runs are missed because run {services.job_iteration(summary.service)}"
     if summary.not_working:
@@ -227,7 +256,13 @@ RULES: Final[tuple[Rule, ...]] = (
         "It is stopped",
         lambda s: stopping.is_stopped(s.service.spec),
         State.STOPPED,
-        lambda s: f"run `swarmd start {s.name}`",
+        _describe_stop,
+    ),
+    Rule(
+        "It is a job whose settings allow no execution",
+        lambda s: runs.is_disabled(s.service.spec),
+        State.STOPPED,
+        lambda _: runs.DISABLED,
     ),
     Rule(
         "It is scaled to zero",
@@ -252,10 +287,13 @@ RULES: Final[tuple[Rule, ...]] = (
         _describe_overdue,
     ),
     Rule(
-        "Its last scheduled run has failed",
-        lambda s: runs.has_failed(s.service),
+        "Its last run was interrupted, or it is scheduled and its last finished run has failed",
+        lambda s: (
+            runs.was_interrupted(s.service)
+            or (runs.is_scheduled(s.service) and runs.has_failed(s.service))
+        ),
         State.FAILED,
-        _message,
+        lambda s: describe_last(s.service),
     ),
     Rule("A replica has a problem", lambda s: s.worst and s.worst.state in PROBLEMS),
     Rule(
@@ -267,10 +305,26 @@ RULES: Final[tuple[Rule, ...]] = (
         ),
     ),
     Rule(
+        "It is a job without a schedule or a run",
+        lambda s: runs.is_idle(s.service) and not runs.has_schedule(s.service),
+        State.STOPPED,
+        _describe_idle,
+    ),
+    Rule(
+        "It is a global job whose run has no node",
+        lambda s: (
+            services.is_global_job(s.service)
+            and runs.active(s.service)
+            and not outcomes.of_run(s.service, s.facts.tasks)
+        ),
+        State.PENDING,
+        lambda _: "no suitable node",
+    ),
+    Rule(
         "It is between scheduled runs",
         lambda s: s.has_schedule and not (s.running or s.not_working),
         State.SCHEDULED,
-        lambda _: "",
+        _describe_schedule,
     ),
     Rule(
         "A rollback is in progress",

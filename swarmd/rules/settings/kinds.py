@@ -15,7 +15,7 @@ from swarmd import api
 from swarmd.api import nodes
 from swarmd.errors import FailedPreconditionError, UnavailableError
 
-SINCE: Final[dict[str, str]] = {"service.default-labels": "0.9.0"}
+SINCE: Final[dict[str, str]] = {"service.default-labels": "0.9.0", "service.runs": "0.9.0"}
 """The version that has added each kind of object or feature."""
 
 _PREVIOUS: Final = """

@@ -249,13 +249,12 @@ class ServiceOptions:
         example="true",
         traits=Trait.NONE,
     )
-    skip_on_rollback: bool = _option(
+    skip_on_rollback: bool | None = _option(
         "swarmd.skip-on-rollback",
         option_types.BOOLEAN,
         Scope.SERVICE,
-        "Do not run the job again if a rollback restores a release for which it has completed",
-        default="false",
-        example="true",
+        "Do not run a job or migration again in a rollback. On by default",
+        example="false",
         traits=Trait.NONE,
     )
     min_uptime: float | None = _option(

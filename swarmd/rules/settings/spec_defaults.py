@@ -87,6 +87,12 @@ def _order(kind: str) -> Setting:
     return Setting(f"{kind}_order", read, write)
 
 
+def _set_no_retries(spec: Spec, value: str) -> None:
+    spec.task.ClearField("restart")
+    if value:
+        spec.task.restart.SetInParent()  # Its default condition is NONE.
+
+
 USER: Final = Setting(
     "user",
     lambda spec: spec.task.container.user,
@@ -96,6 +102,11 @@ TIME_ZONE: Final = _option("schedule_timezone")
 KEEP_VOLUMES: Final = _option("keep_volumes")
 UPDATE_ORDER: Final = _order("update")
 ROLLBACK_ORDER: Final = _order("rollback")
+_RESTART: Final = Setting(
+    "restart_condition",
+    lambda spec: "set" if spec.task.HasField("restart") else "",
+    _set_no_retries,
+)
 _UNBUFFERED: Final = _variable(UNBUFFERED)
 _IS_UNBUFFERED: Final = f"{UNBUFFERED}=1"
 
@@ -194,6 +205,16 @@ TABLE: Final = (
         lambda _: True,
         Source.NONE,
         Source.DEPLOY,
+    ),
+    Default(
+        _RESTART,
+        "none",
+        "`none` for a job without `run_at_boot`, so that a failed run is not repeated",
+        lambda spec: (
+            services.is_job(api.Service(spec=spec)) and not options.of_service(spec).run_at_boot
+        ),
+        Source.OWN,
+        Source.START | Source.DEPLOY,
     ),
     Default(
         _UNBUFFERED,

@@ -181,7 +181,7 @@ async def test_node_that_stays_down_does_not_block_the_next_run(plane, overlap):
     backup = await interrupt_scheduled_run(plane, overlap)
     await plane.wait(60)
     assert services.job_iteration(plane.get(backup)) == 2
-    assert runs.is_running(plane.get(backup))
+    assert runs.active(plane.get(backup))
     assert [task.node_id for task in plane.desired(backup) if task.job_iteration.index == 2] == [
         "b"
     ]

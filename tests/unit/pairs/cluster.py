@@ -58,7 +58,7 @@ class Cluster(Scenario):
     def _recording(self, on_start):
         def record(task):
             on_start(task)
-            is_hook = runs.is_failure_hook(self.model.tasks.get(task.id, task))
+            is_hook = tasks.is_failure_hook(self.model.tasks.get(task.id, task))
             if task.service_annotations.name == "web" and not is_hook:
                 self.started.append(task)
 

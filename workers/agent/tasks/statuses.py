@@ -41,6 +41,10 @@ class Statuses:
         """Wait until all statuses recorded so far would survive a crash of the agent."""
         await self._db.flush()
 
+    async def wait_durable(self) -> None:
+        """Wait until they would also survive a power cut, unless the disk has a problem."""
+        await self._db.sync()
+
     def discard(self, task_id: str) -> None:
         """Stop reporting the task's current status."""
         self._unreported.pop(task_id, None)

@@ -102,6 +102,10 @@ class TaskDb:
         """Wait until the writes so far are on disk or, if that fails or is slow, in a tmpfs."""
         await self._writes.flush()
 
+    async def sync(self) -> None:
+        """Like `flush`, but wait for a slow disk until it counts as stalled."""
+        await self._writes.wait_saved(unless_problem=True)
+
     async def run(self) -> None:
         """Write queued changes in batches until cancelled."""
         async with asyncio.TaskGroup() as group:

@@ -34,7 +34,7 @@ from workers.agent.tasks.probes import Prober
 from workers.agent.tasks.reloads import run_command
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.statuses import Statuses
-from workers.agent.tasks.task_record import MissedEnd, SecretValues, TaskRecord
+from workers.agent.tasks.task_record import HOST, MissedEnd, SecretValues, TaskRecord
 from workers.agent.tasks.task_steps import Call, Lifecycle, Step
 from workers.agent.tasks.task_watch import TaskWatch
 from workers.common.reconcile import Failures
@@ -309,10 +309,14 @@ class TaskManager:
         return await self._engine.details()
 
     async def _start(self) -> api.TaskStatus:
+        runs_once, missed_end = TaskLabel.RUNS_ONCE.is_set(self.task), self._record.missed_end
+        if runs_once and missed_end and missed_end.is_boot:  # Its engine may have lost the start.
+            raise errors.GoneError(tasks.engine_lost_message(self.task.id, HOST))
         await self._context.before_start(self)
         await self._context.router.prepare(self.task)
         # Save first, so that after a crash the database shows that the task may have started.
-        await self._context.statuses.wait_saved()
+        statuses = self._context.statuses
+        await (statuses.wait_durable() if runs_once else statuses.wait_saved())
         async with self._context.starts.begin(self.task.service_id, Call.START):
             try:
                 await self._watch.start(await self._engine.get(Call.START))

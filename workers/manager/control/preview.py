@@ -88,7 +88,7 @@ def _try_spec(
     if spec == old.spec:
         return {}
     check_service_spec(spec)
-    service = service_writes.set_spec(tx, old, spec, note)
+    service = service_writes.set_spec(tx, old, spec, note, is_deployment=True)
     if services.is_job(service) or services.update_paused(service):
         return {}
     return {

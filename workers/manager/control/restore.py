@@ -14,6 +14,7 @@ from swarmd.api.protos.revisions_pb2 import (
     StackRevision,
 )
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError, SwarmError
+from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import dependencies, stopping
 from swarmd.rules.releases import revisions
 from swarmd.rules.replicas.releases import has_release
@@ -28,8 +29,8 @@ from workers.manager.common.history import (
     stack_history,
     verdict,
 )
-from workers.manager.common.placement import affinity, data_records, fit
-from workers.manager.control import domain_checks, service_writes
+from workers.manager.common.placement import affinity, data_records, exclusive, fit
+from workers.manager.control import domain_checks, job_changes, service_writes
 from workers.manager.control.access import restores
 from workers.manager.control.access.permissions import RefusedError
 from workers.manager.control.handlers import MissingError
@@ -161,15 +162,30 @@ def restore_stack(
             raise
         except SwarmError as error:
             raise FailedPreconditionError(f"cannot restore service {key}: {error}") from error
-    _mark_recreated(tx, () if stack_history.has_failed(revision) else sorted(response.created))
+    for service_id in sorted(response.created):
+        _restore_result(tx, tx.services.copy(service_id), history, revision, note)
     return response
 
 
-def _mark_recreated(tx: WriteTx, service_ids: Sequence[str]) -> None:
-    for service in map(tx.services.copy, service_ids):
-        if migrations.runs_once(tx, service):
-            migrations.mark_restored(service)
-            tx.services.update(service)
+def _restore_result(
+    tx: WriteTx,
+    service: api.Service,
+    history: StackHistory,
+    revision: StackRevision,
+    note: RevisionNote,
+) -> None:
+    """Return a job or migration that had been removed as finished."""
+    removed = history.removed.get(service.spec.annotations.name)
+    if services.is_job(service) and removed is not None and removed.had_schedule:
+        service.runs.had_schedule = True
+        runs.publish(service)
+    elif not migrations.runs_once(tx, service):
+        return
+    elif not stack_history.has_failed(revision):
+        migrations.mark_restored(service)
+    if services.is_job(service):
+        job_changes.after_restore(tx, service, times.seconds(note.time))
+    tx.services.update(service)
 
 
 def changes_service(
@@ -241,9 +257,9 @@ def _restore(
         service_writes.restore(tx, service.id, spec, _restored_version(tx, service, revision), note)
         return True
     spec = _with_state(_released(service.spec, service), target)
-    # A job may have failed when it ran again with the same spec.
-    now = times.seconds(note.time)
-    has_failed = services.is_job(service) and verdict.is_failing(tx, service, now)
+    # A migration may have failed when it ran again with the same spec.
+    is_awaited_job = services.is_job(service) and exclusive.awaiting(tx, service)
+    has_failed = is_awaited_job and verdict.is_failing(tx, service, times.seconds(note.time))
     if spec == service.spec and not has_failed:
         return service_writes.resume_rollback(tx, service.id, note)
     service_writes.set_spec(tx, service, spec, note)

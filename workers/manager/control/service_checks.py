@@ -94,14 +94,9 @@ def check_host_process(
 def check_schedule(spec: api.ServiceSpec, now: float, old: api.ServiceSpec | None = None) -> None:
     """Reject an invalid schedule, unless `old` had the same problem."""
     values = options.of_service(spec)
-    if values.skip_on_rollback and (
-        not services.is_job(api.Service(spec=spec))
-        or CRON in spec.annotations.labels
-        or values.run_at_boot
-    ):
+    if values.skip_on_rollback and values.run_at_boot:
         raise InvalidArgumentError(
-            "swarmd.skip-on-rollback needs a job without a schedule or swarmd.run-at-boot: remove"
-            " the option, or use the mode replicated-job without those settings"
+            "swarmd.skip-on-rollback cannot be combined with swarmd.run-at-boot: remove one of them"
         )
     if values.run_at_boot and CRON in spec.annotations.labels:
         raise InvalidArgumentError(

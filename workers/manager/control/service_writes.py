@@ -2,7 +2,6 @@
 
 import functools
 import os
-from collections import defaultdict
 from random import Random
 from typing import Final
 
@@ -20,11 +19,9 @@ from swarmd.errors import (
 )
 from swarmd.rpc import origin
 from swarmd.rpc.sockets import user_name
-from swarmd.rules.jobs import runs
-from swarmd.rules.lifecycle import moves, stopping, switching
+from swarmd.rules.lifecycle import stopping, switching
 from swarmd.rules.networking import domains
 from swarmd.rules.releases import _builds, canaries, revisions, rollbacks
-from swarmd.rules.replicas import failures
 from swarmd.rules.runtime import confinement, replica_data
 from swarmd.rules.settings import options, spec_defaults
 from swarmd.store import ReadTx, WriteTx, by
@@ -34,17 +31,18 @@ from workers.manager.common.history import (
     migrations,
     record_creation,
     record_update,
+    recording,
     stack_history,
     verdict,
 )
 from workers.manager.common.placement import unfinished_updates
-from workers.manager.control import canary_rules, env_formats, spec_checks
+from workers.manager.control import canary_rules, env_formats, job_changes, spec_checks
 from workers.manager.control.access import restores
 from workers.manager.control.access.permissions import Permissions
 from workers.manager.control.handlers import Context
 from workers.manager.control.service_checks import check_service_spec
 
-_SERVICE_OVERHEAD_BYTES: Final = 1_024  # reserved for fields other than the specs
+_SERVICE_OVERHEAD_BYTES: Final = 8_192  # reserved for fields other than the specs, such as runs
 _State = api.UpdateStatus.UpdateState
 _ROLLBACK_STATES: Final = frozenset({_State.ROLLBACK_STARTED, _State.ROLLBACK_PAUSED})
 
@@ -90,7 +88,9 @@ def restore_defaults(tx: ReadTx, *specs: api.ServiceSpec) -> None:
         spec_defaults.apply_kept(spec, kept)
 
 
-def new_service(spec: api.ServiceSpec, now: float, rng: Random) -> api.Service:
+def new_service(
+    spec: api.ServiceSpec, now: float, rng: Random, *, is_restored: bool = False
+) -> api.Service:
     """Complete a spec, check its form, and build a service from it."""
     domains.mark(spec)
     replica_data.mark(spec)
@@ -98,9 +98,7 @@ def new_service(spec: api.ServiceSpec, now: float, rng: Random) -> api.Service:
     service = api.Service(id=ids.new_id(rng), spec=spec, spec_version=api.Version())
     confinement.mark(service.spec)
     if services.is_job(service):
-        service.job_status.last_execution.CopyFrom(times.timestamp(now))
-    if runs.has_schedule(service):
-        runs.wait_for_first(service)
+        job_changes.initialize(service, now, is_restored=is_restored)
     return service
 
 
@@ -119,7 +117,7 @@ def recreate(
 ) -> api.Service:
     """Create a service as part of a larger change to its stack."""
     now = times.seconds(note.time)
-    service = new_service(spec, now, rng)
+    service = new_service(spec, now, rng, is_restored=note.cause in recording.ROLLBACKS)
     service.origin.CopyFrom(note.origin)
     if scale is not None:
         service.deployed_scale.CopyFrom(scale)
@@ -128,8 +126,17 @@ def recreate(
     return service
 
 
-def update(tx: WriteTx, request: api.UpdateServiceRequest, note: RevisionNote) -> api.Service:
-    """Replace a service's spec, or roll it back to the previous one."""
+def update(
+    tx: WriteTx,
+    request: api.UpdateServiceRequest,
+    note: RevisionNote,
+    *,
+    is_deployment: bool = False,
+) -> api.Service:
+    """Replace a service's spec, or roll it back to the previous one.
+
+    If it `is_deployment`, a forced update is no request to run a scheduled job.
+    """
     rolls_back = request.rollback == api.UpdateServiceRequest.Rollback.PREVIOUS
     if rolls_back:
         old, service = _begin_rollback(tx, request.service_id, note)
@@ -157,7 +164,7 @@ def update(tx: WriteTx, request: api.UpdateServiceRequest, note: RevisionNote) -
     if request.all_at_once:
         service.all_at_once_version = service.spec_version.index
     _check_automatic_rollback(tx, service, old, note)
-    return _finish_update(tx, service, old, note)
+    return _finish_update(tx, service, old, note, is_deployment=is_deployment)
 
 
 def _check_automatic_rollback(
@@ -172,13 +179,18 @@ def _check_automatic_rollback(
 
 
 def set_spec(
-    tx: WriteTx, service: api.Service, spec: api.ServiceSpec, note: RevisionNote
+    tx: WriteTx,
+    service: api.Service,
+    spec: api.ServiceSpec,
+    note: RevisionNote,
+    *,
+    is_deployment: bool = False,
 ) -> api.Service:
     """Update a service that was read in this transaction."""
     request = api.UpdateServiceRequest(
         service_id=service.id, service_version=service.meta.version, spec=spec
     )
-    return update(tx, request, note)
+    return update(tx, request, note, is_deployment=is_deployment)
 
 
 def start_canary(tx: WriteTx, request: StartCanaryRequest, note: RevisionNote) -> api.Service:
@@ -212,7 +224,7 @@ def restore(
     _force_update_for_options(service, old)
     # As in any rollback, the lower version shows that dependencies need not be waited for.
     service.spec_version.CopyFrom(version)
-    if not services.is_job(service):  # a job starts a new run instead
+    if not services.is_job(service):
         _start_rollback(tx, service, note)
     return _finish_update(tx, service, old, note)
 
@@ -276,49 +288,24 @@ def _begin_rollback(
 
 
 def _finish_update(
-    tx: WriteTx, service: api.Service, old: api.Service, note: RevisionNote
+    tx: WriteTx,
+    service: api.Service,
+    old: api.Service,
+    note: RevisionNote,
+    *,
+    is_deployment: bool = False,
 ) -> api.Service:
-    if runs.has_schedule(service):
-        is_failing = any(map(failures.has_failed, _list_attempts(tx, old)))
-        runs.apply_spec_change(service, old, times.seconds(note.time), is_failing=is_failing)
-        _delete_waiting_tasks(tx, service, old)
-    elif service.HasField("job_status"):
-        service.job_status.job_iteration.index += 1
-        service.job_status.last_execution.CopyFrom(note.time)
+    if services.is_job(service):
+        job_changes.carry_over(tx, service, old, times.seconds(note.time))
     if service.deployed_scale.held and not stopping.is_stopped(service.spec):
         service.deployed_scale.held = service.deployed_scale.stopped = False
     if service.spec_version != old.meta.version:
         service.amended_version = old.meta.version.index
     migrations.record_update(tx, old, service, note)
     record_update(tx, old, service, note)
+    if services.is_job(service):
+        job_changes.after_update(tx, service, old, note, is_deployment=is_deployment)
     return tx.services.update(service)
-
-
-def _delete_waiting_tasks(tx: WriteTx, service: api.Service, old: api.Service) -> None:
-    """Delete the tasks of a scheduled run that have yet to start, so that they get the new spec.
-
-    This cannot be left to the orchestrators, because the same change may let the tasks start.
-    """
-    if not runs.is_running(service) or unfinished_updates.has_same_tasks(old.spec, service.spec):
-        return
-    slots = defaultdict(list)
-    for task in _list_attempts(tx, service):
-        slots[moves.slot_of(task)].append(task)
-    for slot in slots.values():
-        if all(map(_has_not_been_started, slot)):  # otherwise its restart policy applies
-            for task in slot:
-                tx.tasks.delete(task.id)
-
-
-def _list_attempts(tx: ReadTx, service: api.Service) -> list[api.Task]:
-    """Return the tasks of a scheduled job's latest run."""
-    own, run = tx.tasks.find(by.service(service.id)), services.job_iteration(service)
-    return [t for t in own if t.job_iteration.index == run and not runs.is_failure_hook(t)]
-
-
-def _has_not_been_started(task: api.Task) -> bool:
-    is_assigned = task.status.state >= api.TaskState.ASSIGNED
-    return task.desired_state == api.TaskState.READY or not is_assigned
 
 
 def get_service(tx: ReadTx, service_id: str) -> api.Service:

@@ -7,7 +7,6 @@ from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.rules import defaults
-from swarmd.rules.jobs import runs
 from swarmd.rules.releases import canaries, canary_health
 from swarmd.store import ReadTx, by
 from workers.manager.common.facts import facts_of
@@ -169,7 +168,7 @@ def _build_status(
 
 
 def _is_in_iteration(task: api.Task, iteration: int) -> bool:
-    is_job_task = task.HasField("job_iteration") and not runs.is_failure_hook(task)
+    is_job_task = task.HasField("job_iteration") and not tasks.is_failure_hook(task)
     return is_job_task and task.job_iteration.index == iteration
 
 

@@ -11,16 +11,19 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc.errors import from_status
+from swarmd.rules import labels
 from swarmd.rules.jobs import runs
 from swarmd.rules.jobs.schedules import Overlap
 from swarmd.rules.lifecycle import dependencies, manual_changes, stopping, switching, task_restarts
 from swarmd.rules.releases import canaries, revisions
+from swarmd.rules.replicas.releases import has_release
 from swarmd.rules.replicas.state import WORKING
 from swarmd.rules.replicas.summary import Summary
 from swarmd.rules.settings import options
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.facts import facts_of
 from workers.manager.common.history import (
+    job_runs,
     migrations,
     record_removal,
     recording,
@@ -80,7 +83,27 @@ def apply_pending(
             with _naming_errors(member):
                 if is_late and member.change and service and is_running_migration(tx, service):
                     raise FailedPreconditionError("it is running: try again when it has finished")
+                if service and spec and is_needed_again(tx, service, specs):
+                    _forget_schedule(tx, service.id)
                 _apply(tx, member, spec, note, rng)
+
+
+def is_needed_again(tx: ReadTx, service: api.Service, specs: Mapping[str, api.ServiceSpec]) -> bool:
+    """Return whether others wait for a job that has lost its schedule, and has not succeeded."""
+    spec = specs[service.spec.annotations.name]
+    if not runs.is_scheduled(service) or labels.CRON in spec.annotations.labels:
+        return False
+    awaited = dependencies.awaited(api.Service(spec=item) for item in specs.values())
+    return spec.annotations.name in awaited and not any(
+        task.status.state == api.TaskState.COMPLETE and has_release(task, spec)
+        for task in job_runs.list_tasks(tx, service)
+    )
+
+
+def _forget_schedule(tx: WriteTx, service_id: str) -> None:
+    service = tx.services.copy(service_id)
+    runs.edit(service).had_schedule = False
+    tx.services.update(service)
 
 
 def awaits_run(tx: ReadTx, member: Member) -> bool:
@@ -94,7 +117,7 @@ def awaits_run(tx: ReadTx, member: Member) -> bool:
 
 
 def _keeps_run(service: api.Service) -> bool:
-    if not (runs.has_schedule(service) and runs.is_running(service)):
+    if not (runs.is_scheduled(service) and runs.active(service)):
         return False
     return options.of_service(service.spec).schedule_overlap != Overlap.REPLACE
 
@@ -130,17 +153,19 @@ def _apply(
 def _restart(
     tx: WriteTx, member: Member, service: api.Service, note: RevisionNote, rng: Random
 ) -> api.Service:
-    if runs.has_schedule(service) and stopping.is_stopped(service.spec):
+    if runs.is_scheduled(service) and stopping.is_stopped(service.spec) and not member.stopped:
         raise FailedPreconditionError("it was stopped before the run could start")
     if not _keeps_run(service):  # Otherwise, a run has started since the request.
         request = api.UpdateServiceRequest(
             service_id=service.id,
             service_version=service.meta.version,
-            spec=switching.forced(service.spec),
+            spec=switching.forced(
+                stopping.started(service.spec) if member.stopped else service.spec
+            ),
             all_at_once=member.all_at_once,
         )
         service = service_writes.update(tx, request, note)
-    member.run = services.job_iteration(service) if runs.has_schedule(service) else 0
+    member.run = services.job_iteration(service) if runs.is_scheduled(service) else 0
     for task in tx.tasks.find(by.service(service.id)) if member.is_named else ():
         if tasks.is_stopped_replica(task):
             manual_starts.start(tx, task, times.seconds(note.time), rng)
@@ -163,7 +188,8 @@ def _update(
         return service
     if spec != service.spec:
         check_service_spec(spec)
-        service = service_writes.set_spec(tx, service, spec, note)
+        is_deployment = member.change in (Deployment.UPDATE, Deployment.RETRY)
+        service = service_writes.set_spec(tx, service, spec, note, is_deployment=is_deployment)
         replicas.limit_start(tx, member, service, times.seconds(note.time), rng)
     is_start = member.change == Deployment.START_SERVICE
     for task in (manual_starts.find_down if is_start else manual_starts.find_failed)(tx, service):
@@ -243,6 +269,12 @@ def needs_retry(tx: ReadTx, service: api.Service, now: float) -> bool:
     return verdict.is_failing(tx, service, now)
 
 
+def retries_in_rollback(tx: ReadTx, service: api.Service, now: float) -> bool:
+    """Like `needs_retry`, but leave a finished job alone unless another service needs it."""
+    is_finished = services.is_job(service) and not exclusive.awaiting(tx, service)
+    return not is_finished and needs_retry(tx, service, now)
+
+
 def _has_recovered_from_restart(tx: ReadTx, service: api.Service, now: float) -> bool:
     """Return whether a paused update has only restarted the replicas, and they all work again."""
     is_restart = revisions.is_same(service.previous_spec, service.spec)
@@ -287,7 +319,7 @@ def restore_stack(
             member.change = Deployment.CREATE
         elif service.id in result.updated or member.pending:
             member.change = Deployment.RESTORE
-        elif not (services.rolling_back(service) or needs_retry(tx, service, now)):
+        elif not (services.rolling_back(service) or retries_in_rollback(tx, service, now)):
             continue
         members.append(member)
     return members

@@ -168,7 +168,7 @@ class Halt:
     ) -> Iterator[api.Service | api.Task]:
         """Keep a job or a new service from starting."""
         tx = self.tx
-        if runs.has_schedule(service):
+        if runs.is_scheduled(service):
             if member.change != Deployment.CREATE and self._restore_schedule(service):
                 if tx.services.get(service.id) != service:
                     yield service
@@ -187,7 +187,7 @@ class Halt:
         yield tx.services.update(held)
         for task in tx.tasks.find(by.service(service.id)):
             # It could start before the orchestrators react. A scheduled run may finish.
-            if not runs.has_schedule(service) and replacements.shut_down(tx, task.id):
+            if not runs.is_scheduled(service) and replacements.shut_down(tx, task.id):
                 yield task
 
     def _has_begun(self, service: api.Service) -> bool:

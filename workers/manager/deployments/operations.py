@@ -12,6 +12,7 @@ from swarmd.errors import (
     InvalidArgumentError,
     NotFoundError,
 )
+from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import dependencies, held_releases, manual_changes, stopping
 from swarmd.rules.program_names import name_of
 from swarmd.store import ReadTx, by
@@ -42,9 +43,9 @@ def plan(tx: ReadTx, request: StartOperationRequest, deployment: Deployment) -> 
     of_all = _of_all(tx, request.all_service_ids, deployment)
     whole = {name_of(service): service for service in (*of_all, *of_stacks, *named)}
     for step, service in _in_order(whole, request.action):
-        for member in _members(tx, service, deployment):
-            member.step, member.all_at_once = step, request.all_at_once
-            member.is_named = service.id in request.service_ids
+        is_named = service.id in request.service_ids
+        for member in _members(tx, service, deployment, is_named=is_named):
+            member.step, member.all_at_once, member.is_named = step, request.all_at_once, is_named
             if request.action == Deployment.START and services.is_replicated(service):
                 count = stopping.started(service.spec).replicated.replicas
                 if not all(0 < slot <= count for slot in request.slots):
@@ -160,11 +161,15 @@ def _in_order(
         yield from ((0 if is_rolling else number, service) for service in step)
 
 
-def _members(tx: ReadTx, service: api.Service, deployment: Deployment) -> list[Deployment.Member]:
+def _members(
+    tx: ReadTx, service: api.Service, deployment: Deployment, *, is_named: bool
+) -> list[Deployment.Member]:
     change = _CHANGES[deployment.action]
+    if is_named and deployment.action != Deployment.STOP:
+        runs.check_enabled(stopping.started(service.spec))
     if deployment.action != Deployment.RESTART:
         return [_new_member(tx, service, change)]
-    if stopping.is_stopped(service.spec):
+    if stopping.is_stopped(service.spec) and not (is_named and runs.is_scheduled(service)):
         return [_new_member(tx, service, Deployment.START_SERVICE)]
     jobs = (
         job for name in dependencies.awaited([service]) for job in tx.services.find(by.name(name))

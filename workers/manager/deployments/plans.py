@@ -20,6 +20,7 @@ from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRev
 from swarmd.common import ids
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.rules import labels, supervisor_programs
+from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import dependencies, manual_changes, stopping, switching
 from swarmd.rules.networking import domains
 from swarmd.rules.releases import canaries, deployments, payload_versions
@@ -294,7 +295,9 @@ class Plan:
             self.deployment.warnings.append(
                 f"only the canary of {name} has this spec: run `swarmctl service promote {name}`"
             )
-        if changes.needs_retry(self.tx, service, self.now) and not (
+        if runs.has_schedule(service) and labels.CRON not in spec.annotations.labels:
+            self._report_lost_schedule(service)
+        if self._needs_retry(service) and not (
             change
             and (
                 services.is_job(service)
@@ -313,6 +316,27 @@ class Plan:
         ):
             down = excuses.find_down(self.tx, service, self.now, self.now)
             self.deployment.members[-1].down[:] = down
+
+    def _needs_retry(self, service: api.Service) -> bool:
+        """Return whether the service has to start again. Only a job that is needed does."""
+        if changes.is_needed_again(self.tx, service, self.specs):
+            return True
+        if not changes.needs_retry(self.tx, service, self.now):
+            return False
+        if not services.is_job(service) or runs.follows_docker(service):
+            return True
+        awaited = dependencies.awaited(api.Service(spec=spec) for spec in self.specs.values())
+        run = runs.last(service) or runs.Run()
+        has_failed_deployment = run.cause == run.DEPLOYMENT and run.outcome != run.INTERRUPTED
+        return has_failed_deployment or service.spec.annotations.name in awaited
+
+    def _report_lost_schedule(self, service: api.Service) -> None:
+        name = service.spec.annotations.name
+        if not changes.is_needed_again(self.tx, service, self.specs):
+            self.deployment.warnings.append(
+                f"{name} no longer has a schedule, and runs only with `swarmd restart {name}`; to"
+                " suspend a schedule, keep it and set `schedule_paused: true`"
+            )
 
     def _last_working(self, existing: dict[str, api.Service]) -> StackRevision | None:
         history = confirm_current(self.tx, self.request.subject, self.now)
@@ -334,7 +358,7 @@ class Plan:
             if stopping.is_stopped(item.spec) and not item.deployed_scale.held
         }
         if stopped and all(services.is_job(existing[name]) for name in existing.keys() - stopped):
-            # A finished job that is restored runs again, so it has to wait for `stack start` too.
+            # A restored job may run again, so it has to wait for `stack start` too.
             stopped.update(self._changed_names(existing))
         checkpoint.stopped[:] = sorted(stopped)
         for name, service in existing.items():

@@ -37,7 +37,7 @@ def plan(
     changes.observe(tx, member, service)
     operations.describe(deployment, [name], [service])
     deployment.rollback_on_failure = True
-    if not services.is_job(service):  # restoring a job would run it again
+    if not services.is_job(service):  # its run has already had its effect
         _take_checkpoint(tx, service, spec, deployment.checkpoint, now)
     return [spec_diff.describe(item) for item in differences if item.key != labels.ENV_FILE_NAMES]
 

@@ -103,7 +103,7 @@ class Rollback:
                 continue
             if member.change:
                 member.down[:] = excuses.for_rollback(self.tx, service, self.now)
-            elif changes.needs_retry(self.tx, service, self.now):
+            elif changes.retries_in_rollback(self.tx, service, self.now):
                 specs[member.name] = switching.forced(service.spec)
                 member.change, member.pending = Deployment.RETRY, True
         return specs

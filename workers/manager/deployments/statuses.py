@@ -11,6 +11,7 @@ from swarmd.api import nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.rules import defaults
+from swarmd.rules.display.runs import describe
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import breakers, dependencies, moves, stopping, task_restarts
 from swarmd.rules.program_names import name_of
@@ -206,7 +207,9 @@ def cannot_progress(tx: ReadTx, status: Status, ignored: Collection[str], now: f
             if name in unmet or services.update_in_progress(other):
                 state = _evaluate(tx, other, now, now, is_rollback=True)
                 has_ended = (
-                    stopping.is_stopped(other.spec) or state.progress.verdict is Verdict.FAILED
+                    stopping.is_stopped(other.spec)
+                    or (name in unmet and runs.is_idle(other))
+                    or state.progress.verdict is Verdict.FAILED
                 )
                 if has_ended or cannot_progress(tx, state, [*ignored, name], now):
                     return True
@@ -299,7 +302,7 @@ def _evaluate(
     if progress.verdict is Verdict.FAILED and dependencies.is_restored(stored):
         warning = (
             f"{service.spec.annotations.name} failed when the rollback ran it again, which does"
-            " not block the restored release; if it is a migration, set skip_on_rollback"
+            " not block the restored release"
         )
         progress = dataclasses.replace(progress, verdict=Verdict.CONVERGED, reasons=())
     elif ignores_pause and (working := start_order.working_version(tx, stored)) is not None:
@@ -356,7 +359,7 @@ def _awaits_update(tx: ReadTx, service: api.Service, current: Iterable[api.Task]
 def _evaluate_restart(
     tx: ReadTx, service: api.Service, member: Deployment.Member, since: float, now: float
 ) -> Status:
-    if runs.has_schedule(service):
+    if runs.is_scheduled(service):
         return Status(service, _evaluate_run(tx, service, member.run), headline="the run failed")
     status = _evaluate(tx, service, since, now, is_rollback=False)
     progress = status.progress
@@ -371,25 +374,23 @@ def _evaluate_queued(service: api.Service) -> Status:
 
 
 def _evaluate_run(tx: ReadTx, service: api.Service, awaited: int) -> Progress:
-    if awaited and awaited != services.job_iteration(service):
-        own = tx.tasks.find(by.service(service.id))
-        done = [
-            task.status.state == api.TaskState.COMPLETE
-            for task in own
-            if task.job_iteration.index == awaited
-        ]
-        if done and all(done) and len(done) >= service.spec.replicated_job.total_completions:
-            return Progress(Verdict.CONVERGED, 1, 1, is_final=True)  # a queued run has followed
-        reason = f"run {awaited} was replaced by a newer run"
+    entries = [run for run in runs.read(service).entries if run.outcome not in runs.NOT_RUN]
+    run = next((item for item in reversed(entries) if awaited in (0, item.number)), None)
+    if run is None:
+        reason = f"run {awaited} is no longer recorded"
         return Progress(Verdict.FAILED, 0, 1, reasons=(reason,), is_final=True)
-    if runs.is_running(service):
+    if run.outcome == run.ACTIVE:
         return Progress(Verdict.WAITING, 0, 1, goal="complete")
-    if not runs.has_failed(service):
+    if run.outcome == run.SUCCEEDED:
         return Progress(Verdict.CONVERGED, 1, 1, is_final=True)
-    failed = filter(failures.has_failed, tx.tasks.find(by.service(service.id)))
-    run, reasons = services.job_iteration(service), (service.update_status.message,)
-    task = next((item for item in failed if item.job_iteration.index == run), None)
-    return Progress(Verdict.FAILED, 0, 1, reasons=reasons, is_final=True, failed_task=task)
+    own = tx.tasks.find(by.service(service.id))
+    failed = [task for task in filter(failures.has_failed, own) if _is_attempt(task, run)]
+    task, reason = max(failed, key=tasks.since, default=None), f"run {run.number} {describe(run)}"
+    return Progress(Verdict.FAILED, 0, 1, reasons=(reason,), is_final=True, failed_task=task)
+
+
+def _is_attempt(task: api.Task, run: runs.Run) -> bool:
+    return task.job_iteration.index == run.number and not tasks.is_failure_hook(task)
 
 
 def _evaluate_stop(tx: ReadTx, service: api.Service, member: Deployment.Member) -> Status:

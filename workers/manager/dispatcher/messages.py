@@ -69,6 +69,7 @@ def prepare_task(task: api.Task, *, restarts_locally: bool = False) -> api.Task:
             TaskLabel.RESTART_ATTEMPT,
             TaskLabel.RESTART_FAILURES,
             TaskLabel.RESTART_DELAY,
+            TaskLabel.RUNS_ONCE,
         ):
             label.copy(task, copy)
     for attachment in copy.networks:

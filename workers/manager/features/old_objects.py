@@ -10,12 +10,15 @@ from functools import partial
 from typing import Final
 
 from swarmd import api
-from swarmd.api import networks, times
+from swarmd.api import networks, services, tasks, times
 from swarmd.api.protos.alerts_pb2 import Alert
+from swarmd.api.task_labels import TaskLabel
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
-from swarmd.store import ReadTx, Store, WriteTx
+from swarmd.rules.jobs import runs
+from swarmd.store import ReadTx, Store, WriteTx, by
 from workers.manager.common.guard import Guard
+from workers.manager.common.placement import exclusive
 from workers.manager.reports.alerts.detection import default_severity
 
 log = get_logger(__name__)
@@ -40,12 +43,24 @@ def _find_repairs(tx: ReadTx, guard: Guard, now: float) -> Iterator[Callable[[Wr
     for task in tx.tasks.find():
         if guard.test(_is_stranded, task):
             yield partial(_reject, task_id=task.id, now=now)
+    yield from _find_run_repairs(tx, guard)
     for topic in tx.alerts.find():
         if topic.occurrence and not topic.latest.severity:
             yield partial(_set_topic_severity, topic_id=topic.id)
     for delivery in tx.deliveries.find():
         if not delivery.alert.severity:
             yield partial(_set_delivery_severity, delivery_id=delivery.id)
+
+
+def _find_run_repairs(tx: ReadTx, guard: Guard) -> Iterator[Callable[[WriteTx], None]]:
+    for service in tx.services.find():
+        if services.is_job(service) and not runs.is_recorded(service):
+            yield partial(_record_runs, service_id=service.id)
+        if guard.test(partial(exclusive.runs_once, tx), service):
+            for task in filter(_may_be_repeated, tx.tasks.find(by.service(service.id))):
+                yield partial(_mark_once, task_id=task.id)
+    for success in tx.successes.find():
+        yield partial(_move_success, service_id=success.id)
 
 
 def _set_driver(tx: WriteTx, network_id: str) -> None:
@@ -66,6 +81,33 @@ def _reject(tx: WriteTx, task_id: str, now: float) -> None:
     task.status.state, task.status.err = api.TaskState.REJECTED, _STRANDED
     task.status.timestamp.CopyFrom(times.timestamp(now))
     task.status.ClearField("applied_at")  # it refers to the previous state
+    tx.tasks.update(task)
+
+
+def _record_runs(tx: WriteTx, service_id: str) -> None:
+    service = tx.services.copy(service_id)
+    runs.edit(service)
+    tx.services.update(service)
+
+
+def _move_success(tx: WriteTx, service_id: str) -> None:
+    success = tx.successes.copy(service_id)
+    tx.successes.delete(service_id)
+    if tx.services.get(service_id) is not None:
+        service = tx.services.copy(service_id)
+        record = runs.edit(service)
+        record.succeeded_at = max(record.succeeded_at, times.seconds(success.at))
+        tx.services.update(service)
+
+
+def _may_be_repeated(task: api.Task) -> bool:
+    is_open = not tasks.has_outcome(task) and task.desired_state < api.TaskState.REMOVE
+    return is_open and not TaskLabel.RUNS_ONCE.is_set(task)
+
+
+def _mark_once(tx: WriteTx, task_id: str) -> None:
+    task = tx.tasks.copy(task_id)
+    TaskLabel.RUNS_ONCE.write(task, True)
     tx.tasks.update(task)
 
 

@@ -13,8 +13,11 @@ from typing import Any
 from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.api.task_labels import TaskLabel
+from swarmd.common.clock import Clock
+from swarmd.rules.jobs import runs
 from swarmd.rules.settings import options
-from swarmd.store import AnyChange, ReadTx, Select, Updated, WriteTx, by
+from swarmd.store import AnyChange, ReadTx, Select, Store, Updated, WriteTx, by
+from workers.manager.common.history import job_runs
 from workers.manager.common.loop import Change, Loop
 from workers.manager.orchestrators import event_filters, exited_slots, last_runs
 from workers.manager.orchestrators.replica_restarts import replacements
@@ -22,6 +25,10 @@ from workers.manager.orchestrators.replica_restarts import replacements
 
 class BootRuns(Loop):
     """The loop that labels the tasks that wait for a boot, and replaces them after it."""
+
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
+        super().__init__(store, clock, rng)
+        self._local_runs: list[Change] = []
 
     def selects(self) -> Sequence[Select[Any]]:
         return (
@@ -38,11 +45,16 @@ class BootRuns(Loop):
         if isinstance(obj, api.Node):
             ids = (task.service_id for task in tx.tasks.find(by.node(obj.id)))
             self.queue(*(key for key in ids if last_runs.runs_at_boot(tx.services.get(key))))
+        elif isinstance(obj, api.Service):
+            self.queue(obj.id)
         else:
-            self.queue(obj.id if isinstance(obj, api.Service) else obj.service_id)
+            self.queue(obj.service_id)
+            if _has_run_locally(event):
+                record = partial(_record_run, service_id=obj.service_id, now=self.clock.now())
+                self._local_runs.append(record)
 
     async def reconcile(self) -> None:
-        tx, changes = self.store.view(), list[Change]()
+        tx, changes, self._local_runs = self.store.view(), self._local_runs, []
         for service in filter(None, map(tx.services.get, self.take_queued())):
             with self.guard:
                 changes += _plan(tx, service, self.clock.now(), self.rng)
@@ -99,3 +111,21 @@ def _run_again(tx: WriteTx, task_id: str, now: float, rng: Random) -> None:
         if active >= service.spec.replicated_job.max_concurrent:
             return  # planned again after the next exit
     exited_slots.start_over(tx, service, task, now, rng)
+    _record_run(tx, service.id, now)
+
+
+def _has_run_locally(event: Any) -> bool:
+    """Return whether a node reports the result of a run that it has started without a manager."""
+    if not (isinstance(event, Updated) and TaskLabel.AWAITS_BOOT.read(event.old)):
+        return False
+    task: api.Task = event.object
+    is_new = task.status.timestamp != event.old.status.timestamp
+    return is_new and tasks.has_outcome(task) and not tasks.exited_before_boot(task)
+
+
+def _record_run(tx: WriteTx, service_id: str, now: float) -> None:
+    service = tx.services.get(service_id)
+    if service is not None and services.is_job(service) and not runs.active(service):
+        service = tx.services.copy(service_id)
+        runs.begin(service, runs.Run.BOOT, now, job_runs.current_revision(tx, service))
+        tx.services.update(service)

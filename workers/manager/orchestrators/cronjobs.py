@@ -16,7 +16,7 @@ from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import InvalidArgumentError
 from swarmd.rules.jobs import schedules
-from swarmd.rules.jobs.runs import LATE_SECONDS
+from swarmd.rules.jobs.due_times import LATE_SECONDS
 from swarmd.rules.jobs.schedules import Overlap, Schedule, is_for_swarm_cronjob
 from swarmd.store import Created, Deleted, Event, Select, Store, Updated, WriteTx, by
 from workers.manager.common.loop import Change, TimedLoop

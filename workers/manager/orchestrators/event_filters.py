@@ -21,6 +21,7 @@ def is_service_change(event: Any) -> bool:
         new.spec_version != old.spec_version
         or new.update_status != old.update_status
         or new.job_status != old.job_status
+        or new.runs != old.runs
         or new.spec != old.spec
     )
 

@@ -11,6 +11,7 @@ from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common import ids
+from swarmd.rules.display.runs import describe_last
 from swarmd.rules.jobs import runs
 from swarmd.rules.settings.options import OPTIONS
 from swarmd.store import WriteTx, by, get_cluster
@@ -22,7 +23,7 @@ def start(tx: WriteTx, service: api.Service, command: str, now: float, rng: Rand
     """Create the hook task, and stop any hook that is still running from an earlier failure."""
     service_tasks = tx.tasks.find(by.service(service.id))
     for task in service_tasks:
-        if runs.is_failure_hook(task) and not tasks.is_terminal(task):
+        if tasks.is_failure_hook(task) and not tasks.is_terminal(task):
             shut_down(tx, task.id)
     template = new_task.template(service, get_cluster(tx), now)
     TaskLabel.FAILURE_HOOK.write(template, True)
@@ -33,9 +34,7 @@ def start(tx: WriteTx, service: api.Service, command: str, now: float, rng: Rand
         for labels in (template.service_annotations.labels, container.labels):
             labels.pop(OPTIONS[name].label, None)
     container.command[:] = ["sh", "-c", command]
-    container.env.append(
-        f"{runs.FAILURE_VARIABLE}={service.update_status.message.replace('{{', '{ {')}"
-    )
+    container.env.append(f"{runs.FAILURE_VARIABLE}={describe_last(service).replace('{{', '{ {')}")
     slot = 0 if services.is_per_node(service) else service.spec.replicated_job.total_completions
     new_task.create(tx, template, ids.new_id(rng), slot, _choose_node(tx, service, service_tasks))
 

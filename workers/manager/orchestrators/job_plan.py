@@ -1,8 +1,8 @@
 """Planning for the current iteration of a job.
 
-Each completion has its own slot, numbered from 0. A task that fails or loses its node is restarted
-in the same slot, so a successful job has one completed task per slot. A slot is abandoned if the
-restart policy allows no further attempt.
+Each completion has its own slot, numbered from 0. A retry stays in the same slot, so a successful
+job has one completed task per slot. A slot is abandoned if the restart policy allows no further
+attempt.
 """
 
 from collections.abc import Collection, Sequence
@@ -14,6 +14,8 @@ from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.task_labels import TaskLabel
 from swarmd.rules.jobs import runs
+from swarmd.rules.jobs.outcomes import is_unfinished
+from swarmd.rules.lifecycle import task_restarts
 from swarmd.rules.scheduling import pairs
 from swarmd.store import ReadTable, ReadTx
 from workers.manager.common import slots
@@ -21,8 +23,6 @@ from workers.manager.common.placement import fit, hosts
 from workers.manager.common.slots import Slot
 from workers.manager.orchestrators.replica_restarts import restart_policy
 
-INTERRUPTED: Final = "interrupted by a node shutdown"
-_MAX_ERROR_CHARS: Final = 200
 _OUTCOMES: Final = frozenset({api.TaskState.COMPLETE, api.TaskState.FAILED, api.TaskState.REJECTED})
 
 
@@ -35,10 +35,6 @@ class JobPlan:
     restart: list[api.Task] = field(default_factory=list)
     remove: list[api.Task] = field(default_factory=list)
     shut_down: list[api.Task] = field(default_factory=list)
-    drained: set[str] = field(default_factory=set)
-    """The nodes of a global job that are up and drained."""
-    completed: Collection[int] = ()
-    """The slots of a replicated job that have a completed task."""
 
 
 def set_aside_completed(
@@ -86,9 +82,9 @@ def plan_replicated(
     exhausted = [
         task for task in failed if not restart_policy.should_restart(task, grouped[task.slot])
     ]
-    active = sum(map(_is_active, current)) - len(exhausted)
+    active = sum(map(is_unfinished, current)) - len(exhausted)
     spec = service.spec.replicated_job
-    plan.completed, taken = completed, {*grouped, *completed}
+    taken = {*grouped, *completed}
     free = (number for number in range(spec.total_completions) if number not in taken)
     concurrency = min(spec.max_concurrent, spec.total_completions)
     # Older releases accepted jobs above the limit. Such a job gets no tasks.
@@ -110,8 +106,6 @@ def plan_global(tx: ReadTx, service: api.Service, job_tasks: Sequence[api.Task])
             plan.new_nodes.append(node.id)
         if not nodes.can_keep_tasks(node) and not resumes_on(node):
             _shut_down_slot(plan, grouped.get(node.id, []))
-        if nodes.is_drained(node) and not nodes.is_down(node):
-            plan.drained.add(node.id)
     return plan
 
 
@@ -136,7 +130,7 @@ def is_stalled(
         interrupted = any(map(tasks.was_stopped_by_shutdown, slots_by_node[task.node_id]))
         return resumes_on(node) or (interrupted and not nodes.can_take_tasks(node))
 
-    unfinished = list(filter(_is_active, current))
+    unfinished = list(filter(is_unfinished, current))
     return bool(unfinished) and all(map(waits, unfinished))
 
 
@@ -158,42 +152,14 @@ def plan(
     return changes
 
 
-def result(service: api.Service, job_tasks: Sequence[api.Task], pending: JobPlan) -> str | None:
-    """Return None while the iteration runs, "" if it succeeded, or the reason why it failed."""
-    current, _ = _split_iterations(service, job_tasks)
-    if pending.new_slots or pending.new_nodes or pending.restart or any(map(_is_active, current)):
-        return None
-    grouped = slots.by_node(current) if services.is_per_node(service) else slots.by_number(current)
-    unfinished = [
-        slot for key, slot in grouped.items() if not (key in pending.completed or _is_done(slot))
-    ]
-    return next(filter(None, (_failure_reason(slot, pending.drained) for slot in unfinished)), "")
-
-
-def _is_done(slot: Slot) -> bool:
-    return any(tasks.has_completed(task) for task in slot)
-
-
-def _failure_reason(slot: Slot, drained: Collection[str]) -> str:
-    task = slots.newest(slot)
-    if task.status.state in _OUTCOMES:
-        exit_code = task.status.container.exit_code
-        error = " ".join(task.status.err.split())[:_MAX_ERROR_CHARS]
-        return f"exit code {exit_code}" if exit_code else error or "no reason given"
-    if any(map(tasks.was_stopped_by_shutdown, slot)):
-        return INTERRUPTED
-    # A task that a node drain stops does not count as a failure.
-    return "" if tasks.is_terminal(task) or task.node_id in drained else "its node is lost"
-
-
 def _split_iterations(service: api.Service, job_tasks: Sequence[api.Task]) -> tuple[Slot, JobPlan]:
     iteration = services.job_iteration(service)
     run_tasks = [
-        task for task in job_tasks if tasks.belongs_to_job(task) and not runs.is_failure_hook(task)
+        task for task in job_tasks if tasks.belongs_to_job(task) and not tasks.is_failure_hook(task)
     ]
     old = [task for task in run_tasks if task.job_iteration.index != iteration]
     current = [task for task in run_tasks if task.job_iteration.index == iteration]
-    if runs.has_schedule(service):  # the reaper limits how many earlier runs are kept
+    if runs.is_scheduled(service):  # the reaper limits how many earlier runs are kept
         return current, JobPlan(shut_down=[task for task in old if _is_live(task)])
     return current, JobPlan(
         remove=[task for task in old if task.desired_state < api.TaskState.REMOVE]
@@ -209,10 +175,11 @@ def _is_live(task: api.Task) -> bool:
 
 
 def _is_occupied(slot: Slot) -> bool:
-    """Return whether a task in the slot is active, completed or failed, not just shut down."""
+    """Return whether a task in the slot is active or has a result, not just shut down."""
     return any(
         tasks.is_wanted_job(task)
         or (task.status.state in _OUTCOMES and not TaskLabel.SUPERSEDED.read(task))
+        or task_restarts.is_cut_short(task)
         for task in slot
     )
 
@@ -222,8 +189,4 @@ def _has_failed(task: api.Task) -> bool:
 
 
 def _is_stranded(task: api.Task, node_table: ReadTable[api.Node]) -> bool:
-    return _is_active(task) and nodes.is_down(node_table.get(task.node_id))
-
-
-def _is_active(task: api.Task) -> bool:
-    return tasks.is_wanted_job(task) and task.status.state != api.TaskState.COMPLETE
+    return is_unfinished(task) and nodes.is_down(node_table.get(task.node_id))

@@ -1,8 +1,8 @@
 """The orchestrator for replicated and global jobs.
 
 A job is reconciled when it changes, or when one of its tasks exits or loses its node. A node
-joining does not trigger a global job, and draining a node does not stop a running task of a
-replicated job. A scheduled job is idle between runs, which the `schedules` module starts.
+joining does not trigger a global job that has a task, and draining a node does not stop a running
+task of a replicated job. A job gets tasks only for a run that `swarmd.rules.jobs.runs` records.
 """
 
 from collections.abc import Iterator, Sequence
@@ -14,11 +14,12 @@ from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.common import ids
 from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import dependencies
 from swarmd.store import AnyChange, ReadTx, Select, Updated, by, get_cluster
 from workers.manager.common import slots
+from workers.manager.common.history import job_runs
 from workers.manager.common.loop import Change
 from workers.manager.common.placement import affinity, exclusive
-from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.orchestrators import actions, event_filters, job_plan, new_task
 from workers.manager.orchestrators.batch_loop import BatchLoop
 from workers.manager.orchestrators.job_plan import JobPlan
@@ -33,19 +34,20 @@ class Jobs(BatchLoop):
         return (
             Select(api.Service, where=event_filters.service_filter(services.is_job)),
             Select(api.Task, where=_frees_slot),
-            Select(api.Node, actions={Updated}, where=event_filters.is_node_lost),
+            Select(api.Node, actions={Updated}, where=event_filters.is_node_change),
         )
 
     async def resync(self) -> None:
         self.queue(*(job.id for job in filter(services.is_job, self.store.view().services.find())))
 
     def handle_event(self, event: AnyChange) -> None:
-        obj = event.object
-        if isinstance(obj, api.Node):
-            node_tasks = self.store.view().tasks.find(by.node(obj.id))
-            self.queue(*(task.service_id for task in node_tasks))
-        else:
+        obj, tx = event.object, self.store.view()
+        if not isinstance(obj, api.Node):
             self.queue(obj.id if isinstance(obj, api.Service) else obj.service_id)
+        elif event_filters.is_node_lost(event):
+            self.queue(*(task.service_id for task in tx.tasks.find(by.node(obj.id))))
+        else:
+            self.queue(*(job.id for job in tx.services.find() if _awaits_first_node(tx, job)))
 
     async def reconcile(self) -> None:
         for service_id in self.take_queued():
@@ -59,11 +61,11 @@ class Jobs(BatchLoop):
 def plan_changes(tx: ReadTx, service: api.Service, now: float, rng: Random) -> Iterator[Change]:
     """Yield the changes that advance a job."""
     job_tasks: Sequence[api.Task] = tx.tasks.find(by.service(service.id))
-    if runs.is_idle(service):
+    if runs.is_scheduled(service) and runs.is_idle(service):
         remaining = (
             task
             for task in job_tasks
-            if tasks.is_wanted_job(task) and not runs.is_failure_hook(task)
+            if tasks.is_wanted_job(task) and not tasks.is_failure_hook(task)
         )
         yield from map(_shut_down, remaining)
         return
@@ -75,24 +77,24 @@ def plan_changes(tx: ReadTx, service: api.Service, now: float, rng: Random) -> I
     yield from (partial(decide, task_id=task_id) for task_id in kept)
     plan = job_plan.plan(tx, service, job_tasks, completed, kept)
     template = new_task.template(service, get_cluster(tx), now)
-    is_serial = runs.has_schedule(service) or exclusive.is_exclusive(tx, service)
-    yield from _plan_new_tasks(tx, plan, template, job_tasks, rng, is_serial=is_serial)
+    is_serial = runs.is_scheduled(service) or exclusive.is_exclusive(tx, service)
+    if _gets_tasks(service):
+        yield from _plan_new_tasks(tx, plan, template, job_tasks, rng, is_serial=is_serial)
     yield from map(_shut_down, plan.shut_down)
     yield from (partial(decide, task_id=task.id) for task in plan.restart)
     yield from (partial(remove, task_id=task.id) for task in plan.remove)
-    for task in current:
-        if _waits_with_old_spec(tx, service, task):
-            yield partial(replacements.renew, task_id=task.id, now=now, rng=rng)
 
 
-def _waits_with_old_spec(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
-    """Return whether a task has yet to start, in a scheduled run that an update has left active."""
-    return (
-        task.desired_state == api.TaskState.READY
-        and runs.has_schedule(service)
-        and not runs.is_failure_hook(task)
-        and is_dirty(service, task, tx.nodes.get(task.node_id))
-    )
+def _gets_tasks(service: api.Service) -> bool:
+    """Return whether the job has an active run, or a result that still applies to new slots."""
+    if runs.active(service) or dependencies.is_skipped(service):
+        return True
+    return services.is_per_node(service) and not runs.is_idle(service)
+
+
+def _awaits_first_node(tx: ReadTx, service: api.Service) -> bool:
+    is_active = services.is_global_job(service) and runs.active(service)
+    return bool(is_active) and not job_runs.list_tasks(tx, service)
 
 
 def _frees_slot(event: Any) -> bool:

@@ -17,7 +17,7 @@ from swarmd.rules.replicas import _observations, failures, loops
 from swarmd.store import ReadTx, WriteTx, get_cluster
 from workers.manager.common import slots
 from workers.manager.common.history import builds, early_crashes
-from workers.manager.common.placement import affinity, causes, colocation
+from workers.manager.common.placement import affinity, causes, colocation, exclusive
 from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.common.slots import MAX_SKEW_SECONDS
 from workers.manager.orchestrators import start_order, versions
@@ -46,8 +46,6 @@ def template(service: api.Service, cluster: api.Cluster | None, now: float) -> a
         task.spec_version.CopyFrom(service.spec_version)
     if services.is_job(service):
         task.job_iteration.index = services.job_iteration(service)
-        if dependencies.is_skipped(service):  # every client reads a job's progress from its tasks
-            task.status.state, task.status.message = api.TaskState.COMPLETE, SKIPPED_MESSAGE
     return task
 
 
@@ -158,6 +156,12 @@ def put(tx: WriteTx, task: api.Task, service: api.Service) -> api.Task:
     Watchers still see both states, but the store writes only one row. A task with unmet
     dependencies gets desired state READY.
     """
+    if _is_skipped(tx, task, service):  # Every client reads the result from the tasks.
+        task.status.state, task.status.message = api.TaskState.COMPLETE, SKIPPED_MESSAGE
+        task.desired_state = target_state(service)
+        return tx.tasks.create(task)
+    if exclusive.runs_once(tx, service):
+        TaskLabel.RUNS_ONCE.write(task, True)
     if start_order.blocking_dependencies(tx, service, task):
         task.desired_state = api.TaskState.READY
     affinity.recall(tx, task)
@@ -171,6 +175,15 @@ def put(tx: WriteTx, task: api.Task, service: api.Service) -> api.Task:
     pending.status.state = api.TaskState.PENDING
     pending.status.message = pending.status.message.replace(CREATED, PENDING_MESSAGE, 1)
     return tx.tasks.update(pending)
+
+
+def _is_skipped(tx: ReadTx, task: api.Task, service: api.Service) -> bool:
+    """Return whether a rollback completes the task. A node that has joined since still runs it."""
+    if not dependencies.is_skipped(service):
+        return False
+    node = tx.nodes.get(task.node_id) if services.is_global_job(service) else None
+    restored_at = times.seconds(service.job_status.last_execution)
+    return node is None or times.seconds(node.meta.created_at) <= restored_at
 
 
 def target_state(service: api.Service) -> api.TaskState.ValueType:

@@ -22,7 +22,7 @@ from workers.manager.orchestrators.replica_restarts.governor import RestartGover
 from workers.manager.orchestrators.replica_restarts.memory import MemoryRestarts
 from workers.manager.orchestrators.replica_restarts.replacements import DelayedStarts
 from workers.manager.orchestrators.replicated import Replicated
-from workers.manager.orchestrators.schedules import Schedules
+from workers.manager.orchestrators.run_loop import RunLoop
 from workers.manager.orchestrators.transfers import Transfers
 from workers.manager.orchestrators.updater import Updater
 
@@ -48,7 +48,7 @@ class Orchestrator:
             GlobalServices(store, clock, rng, updater),
             Jobs(store, clock, rng),
             BootRuns(store, clock, rng),
-            Schedules(store, clock, rng),
+            RunLoop(store, clock, rng),
             CronJobs(store, clock, rng),
             Recorder(store, clock, rng),
         ]

@@ -8,7 +8,6 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.common.clock import Clock
-from swarmd.rules.jobs import runs
 from swarmd.rules.replicas import traits
 from swarmd.rules.runtime import replica_data
 from swarmd.rules.settings import options
@@ -79,7 +78,7 @@ def _changes_pins(event: Any) -> bool:
 
 def _store_pin(tx: WriteTx, task: api.Task) -> None:
     service = tx.services.get(task.service_id)
-    if not affinity.remembers_nodes(service) or runs.is_failure_hook(task):
+    if not affinity.remembers_nodes(service) or tasks.is_failure_hook(task):
         return
     if not (affinity.has_pins(service) or traits.local_data(task)):
         return

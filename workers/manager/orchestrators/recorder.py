@@ -120,9 +120,9 @@ def _seconds_to_record(tx: ReadTx, service: api.Service, now: float) -> float | 
     own = tx.tasks.find(by.service(service.id))
     if services.is_job(service):
         completed = list(filter(tasks.has_completed, own))
-        if runs.has_schedule(service) and service.update_status.state == api.UpdateStatus.COMPLETED:
-            run = services.job_iteration(service)  # The end of a run shuts its tasks down.
-            completed += (task for task in own if task.job_iteration.index == run)
+        if (run := runs.last(service)) and run.outcome == run.SUCCEEDED:
+            # The end of a scheduled run shuts its tasks down.
+            completed += (task for task in own if task.job_iteration.index == run.number)
         has_run = any(releases.has_release(task, service.spec) for task in completed)
         return 0 if has_run else None
     if services.update_in_progress(service) or canaries.is_active(service):

@@ -14,7 +14,7 @@ from swarmd import api
 from swarmd.api import networks, nodes, services, tasks
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.concurrency import iter_cooperatively
-from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import task_restarts
 from swarmd.rules.scheduling import pairs
 from swarmd.store import AnyChange, Deleted, ReadTx, Select, Updated, WriteTx, by
 from workers.manager.common import slots
@@ -112,8 +112,10 @@ def plan(tx: ReadTx, selected: Iterable[api.Service], now: float, rng: Random) -
 def _needs_transfer(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
     # A task that was rejected during its restart delay would otherwise sit out that delay.
     has_ended = tasks.is_terminal(task) and task.desired_state != api.TaskState.READY
-    if not tasks.is_wanted_job(task) or has_ended or runs.is_failure_hook(task):
+    if not tasks.is_wanted_job(task) or has_ended or tasks.is_failure_hook(task):
         return False
+    if task_restarts.is_cut_short(task):
+        return False  # It may have started, and is not repeated.
     if task.networks and _has_moved_network(tx, service, task):
         return True
     node = tx.nodes.get(task.node_id)

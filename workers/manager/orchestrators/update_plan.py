@@ -278,9 +278,9 @@ class Rollout:
                 self._failed[task.id] = None
         elif not tasks.is_terminal(task):
             self.last_running[task.id] = None
-        elif node_loss.is_unresolved_migration(task) or (  # no other task will show the outcome
-            self._has_failed(key, task, slot) and self._exited_early(task)
-        ):
+        elif node_loss.is_unresolved_migration(task) or task_restarts.is_cut_short(task):
+            self._failed[task.id] = None  # No other task will show the outcome.
+        elif self._has_failed(key, task, slot) and self._exited_early(task):
             self._failed[task.id] = None
 
     def _crashed_unobserved(self, task: api.Task) -> bool:

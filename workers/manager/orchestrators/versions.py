@@ -15,8 +15,10 @@ from swarmd.api.task_labels import TaskLabel
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import dependencies, stopping
 from swarmd.rules.releases import canaries
+from swarmd.rules.replicas import releases
 from swarmd.rules.replicas.releases import has_release
 from swarmd.store import ReadTx, by
+from workers.manager.common.history import job_runs
 from workers.manager.common.placement import causes, fit, unfinished_updates
 from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.orchestrators import start_order
@@ -100,9 +102,9 @@ def _if_usable(case: Situation, version: api.Service | None) -> api.Service | No
 
 
 def _would_wait(case: Situation) -> bool:
-    if case.purpose is Purpose.UPDATE or runs.is_failure_hook(case.task):
+    if case.purpose is Purpose.UPDATE or tasks.is_failure_hook(case.task):
         return False
-    spec = _first(RULES[1:], case).version.spec
+    spec = _first(RULES[2:], case).version.spec
     trial = api.Task(
         spec=spec.task, service_annotations=spec.annotations, job_iteration=case.task.job_iteration
     )
@@ -175,6 +177,12 @@ def _of_unreached(case: Situation) -> api.Service | None:
     )
 
 
+def _of_run(case: Situation) -> api.Service | None:
+    own = job_runs.list_tasks(case.tx, case.service)
+    is_outdated = own and releases.is_outdated(own[0], case.service)
+    return _if_usable(case, _of_task(own[0])) if is_outdated else None
+
+
 def _just_added(case: Situation) -> list[api.Task]:
     """Return the replica in the preceding slot if the same scaling added it, to avoid a search."""
     slot = case.task.slot
@@ -207,6 +215,12 @@ class Rule(NamedTuple):
 
 
 RULES: Final[tuple[Rule, ...]] = (
+    Rule(
+        "It belongs to a run of a scheduled job that has already started",
+        lambda case: runs.is_scheduled(case.service) and not tasks.is_failure_hook(case.task),
+        Source("That of the run", _of_run),
+        Reason.UNREACHED,
+    ),
     Rule(
         "The release from the rows below would wait for a migration",
         lambda case: dependencies.read(case.service.spec) and _would_wait(case),

@@ -50,7 +50,6 @@ from workers.manager.relays.watch import WatchServicer
 from workers.manager.reports.alerts.server import AlertsApi
 from workers.manager.reports.condition.server import ConditionApi
 from workers.manager.reports.journal.server import JournalApi
-from workers.manager.reports.monitoring.job_successes import JobSuccesses
 from workers.manager.reports.programs.server import ProgramsApi
 from workers.manager.reports.states import StatesApi
 from workers.manager.scheduler.explain_api import ExplainApi
@@ -147,7 +146,6 @@ class Servicers:
             self.status,
             signer,
             self.dispatcher,
-            JobSuccesses(store),
             artifacts.survey,
             one_off_tasks,
             alerts,

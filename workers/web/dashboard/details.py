@@ -114,7 +114,7 @@ def entry_view(entry: JournalEntry) -> View:
         "why": entry.why,
         "event": journal.display_event(entry),
         # The page numbers releases by their revisions only.
-        "reason": _SPEC_VERSION.sub("", journal.display_reason(entry), count=1),
+        "reason": _SPEC_VERSION.sub("", entry.why, count=1),
         "service": entry.service_name,
         "node": entry.node_id,
         "count": entry.task_count,

@@ -13,6 +13,7 @@ from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.features.docker_json.enums import AVAILABILITIES, NODE_STATES
 from swarmd.rules import labels
 from swarmd.rules.display.next_run import find_next_run
+from swarmd.rules.display.runs import describe_last
 from swarmd.rules.jobs import runs
 from swarmd.rules.networking import listening
 from swarmd.rules.replicas.state import SEVERITY, State
@@ -61,7 +62,7 @@ def service_view(
         "mode": (service.spec.WhichOneof("mode") or "replicated").replace("_", " "),
         "scales": services.is_replicated(service),
         # Starting a finished job again would run it again.
-        "stops": bool(state.desired) or runs.has_schedule(service) or not services.is_job(service),
+        "stops": bool(state.desired) or runs.is_scheduled(service) or not services.is_job(service),
         "running": state.running,
         "wanted": state.desired,
         "state": state.state,
@@ -81,9 +82,9 @@ def service_view(
 
 
 def _last_run(service: api.Service, all_tasks: Sequence[api.Task]) -> dict[str, Any] | None:
-    if runs.has_schedule(service):
-        outcome = runs.display_message(service.update_status.message)
-        return {"at": at, "outcome": outcome} if (at := runs.started_at(service)) else None
+    if runs.is_scheduled(service):
+        run = runs.last(service)
+        return {"at": run.started_at, "outcome": describe_last(service)} if run else None
     # A service with the labels of swarm-cronjob stores no run state.
     if (task := max(all_tasks, key=tasks.created, default=None)) is None:
         return None

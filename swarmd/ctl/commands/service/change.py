@@ -405,6 +405,6 @@ async def _scale(control: Control, service: api.Service, count: int) -> api.Serv
         )
     spec = stopping.started(service.spec)
     set_replicas(spec, count)
-    if stopping.is_stopped(service.spec) and runs.has_schedule(service):
+    if stopping.is_stopped(service.spec) and runs.is_scheduled(service):
         spec = stopping.stopped(spec)  # the count applies to its runs, and does not start any
     return await _update(control, service, spec)

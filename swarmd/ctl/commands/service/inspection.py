@@ -19,7 +19,6 @@ from swarmd.ctl.output.render import color_state, format_age, format_size, show_
 from swarmd.ctl.views import states
 from swarmd.ctl.views.rows import format_replicas, protocol_name
 from swarmd.features.docker_json.enums import enum_label
-from swarmd.rules.jobs import runs
 
 _NANO = 10**9
 _State = api.UpdateStatus.UpdateState
@@ -113,7 +112,7 @@ def _update_status_section(service: api.Service) -> dict[str, Any] | None:
         "State": color_state(enum_name(_State, status.state)),
         "Started": format_age(status.started_at),
         "Completed": format_age(status.completed_at),
-        "Message": runs.display_message(status.message),
+        "Message": status.message,
     }
 
 

@@ -62,7 +62,7 @@ async def restart(
     def announce() -> None:
         click.echo("\n".join([*whole, *(entry.name for entry in partial)]))
 
-    only_runs = all(runs.has_schedule(entry.service) for entry in selections)  # `service run` waits
+    only_runs = all(runs.is_scheduled(entry.service) for entry in selections)  # `service run` waits
     options = Options(detach or only_runs, quiet, timeout_seconds)
     return await restart_all(
         control, list(whole.values()), old_tasks, options, announce, all_at_once=all_at_once

@@ -16,6 +16,7 @@ from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.service_changes import Change
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc.updates import update_object
+from swarmd.rules.display.runs import describe_last
 from swarmd.rules.jobs import runs, schedules
 from swarmd.rules.jobs.schedules import Overlap, Schedule
 
@@ -48,7 +49,7 @@ async def run(
     response = await update_object(control.call, service, api.UpdateServiceRequest(spec=spec))
     if detach:
         click.echo(service.id)
-    kind = Deployment.RESTART_SERVICE if runs.has_schedule(service) else Deployment.UPDATE
+    kind = Deployment.RESTART_SERVICE if runs.is_scheduled(service) else Deployment.UPDATE
     change = Change(service=response.service, kind=kind)
     return await wait_for(control, [change], Options(detach, quiet, timeout_seconds))
 
@@ -61,9 +62,9 @@ def _check_runnable(service: api.Service, schedule: Schedule | None) -> None:
             " restart its tasks"
         )
     require_started(service)
+    runs.check_enabled(service.spec)
     replaces = schedule is not None and schedule.overlap is Overlap.REPLACE
-    if runs.has_schedule(service) and runs.is_running(service) and not replaces:
+    if runs.is_scheduled(service) and runs.active(service) and not replaces:
         raise FailedPreconditionError(
-            f"{name} is already running: {runs.display_message(service.update_status.message)}; "
-            f"see `swarmctl service ps {name}`"
+            f"{name} is already running: {describe_last(service)}; see `swarmctl service ps {name}`"
         )

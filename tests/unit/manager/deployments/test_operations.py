@@ -245,7 +245,7 @@ async def test_cancelled_run_keeps_the_failure_of_its_attempts(plane):
     plane.broken = {("report", 1)}
     await plane.begin_operation(RESTART, **target)
     await plane.wait(10)
-    assert runs.is_running(plane.service("report"))
+    assert runs.active(plane.service("report"))
     await operate(plane, STOP, **target)
     await operate(plane, START, **target)
     assert runs.has_failed(plane.service("report"))

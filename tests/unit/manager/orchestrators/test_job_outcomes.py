@@ -29,7 +29,7 @@ def message(cluster, backup):
 
 
 def hooks(cluster, backup):
-    return list(filter(runs.is_failure_hook, cluster.tasks(backup)))
+    return list(filter(tasks.is_failure_hook, cluster.tasks(backup)))
 
 
 async def end(cluster, task, **fields):
@@ -58,7 +58,7 @@ async def test_failed_run_reports_the_reason(cluster, status, reason):
     backup = await start_run(cluster, total=2, concurrent=2)
     first, second = cluster.running(backup)
     await end(cluster, second, state=State.FAILED, **status)
-    assert runs.is_running(cluster.get(backup))
+    assert runs.active(cluster.get(backup))
     await end(cluster, first, state=State.COMPLETE)
     assert message(cluster, backup).endswith(f": {reason}")
 
@@ -73,7 +73,7 @@ async def test_run_succeeds_if_a_retry_does(cluster):
 async def test_run_continues_until_its_last_completion(cluster):
     backup = await start_run(cluster, total=2)
     await end(cluster, *cluster.running(backup), state=State.COMPLETE)
-    assert runs.is_running(cluster.get(backup))
+    assert runs.active(cluster.get(backup))
     assert [1] == [task.slot for task in cluster.running(backup)]
 
 
@@ -124,7 +124,7 @@ async def test_run_that_is_active_on_a_healthy_node_is_not_interrupted(cluster, 
     await cluster.set_node("a", state="DOWN", message=SHUT_DOWN)
     await cluster.advance(61)
     stored = cluster.get(backup)
-    assert (1, True) == (stored.job_status.job_iteration.index, runs.is_running(stored))
+    assert (1, True) == (stored.job_status.job_iteration.index, runs.active(stored))
 
 
 async def test_hook_runs_where_the_last_task_exited_and_gets_the_reason(cluster):
@@ -163,7 +163,7 @@ async def test_successful_run_starts_no_hook(cluster):
 async def test_run_times_out_on_time(cluster):
     backup = await start_run(cluster, {"swarmd.cron.timeout": "7s"})
     await cluster.advance(6.7)
-    assert runs.is_running(cluster.get(backup))
+    assert runs.active(cluster.get(backup))
     await cluster.advance(0.3)
     assert message(cluster, backup).endswith("timed out after 7s")
 

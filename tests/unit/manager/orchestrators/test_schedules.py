@@ -89,7 +89,7 @@ async def test_run_is_active_until_all_tasks_exit():
         assert "run 1 began by its schedule" == status_message(cluster, backup)
         first, second = cluster.running(backup)
         await cluster.report(first, State.COMPLETE)
-        assert runs.is_running(cluster.get(backup))
+        assert runs.active(cluster.get(backup))
         await cluster.advance(5)
         await cluster.report(second, State.COMPLETE)
         assert "run 1 completed after 25s" == status_message(cluster, backup)
@@ -159,7 +159,7 @@ async def test_hung_failure_hook_is_replaced():
         for _ in range(3):
             await cluster.advance(MINUTE)
             run = run_number(cluster, backup)
-            run_tasks = [task for task in cluster.running(backup) if not runs.is_failure_hook(task)]
+            run_tasks = [task for task in cluster.running(backup) if not tasks.is_failure_hook(task)]
             assert [run] == [task.job_iteration.index for task in run_tasks]
             await cluster.report(run_tasks[0], State.FAILED)
         assert [3] == [task.job_iteration.index for task in cluster.running(backup)]

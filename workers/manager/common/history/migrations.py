@@ -19,7 +19,6 @@ from swarmd.rules.releases import revisions
 from swarmd.rules.replicas import releases
 from swarmd.rules.replicas.releases import has_release
 from swarmd.rules.runtime import secret_env
-from swarmd.rules.settings import options
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.history import recording, records, service_history, stack_history
 from workers.manager.common.placement import exclusive, unfinished_updates
@@ -41,9 +40,8 @@ def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: Revisio
     else:
         is_restored = dependencies.is_restored(old) and _is_same_run(old.spec, new.spec)
     if is_restored:
-        # The restored spec may predate the option.
-        skips = dependencies.is_skipped(old) or options.of_service(old.spec).skip_on_rollback
-        mark_restored(new, skips=skips)
+        mark_restored(new, old.spec)
+        new.migration.restored.skipped |= dependencies.is_skipped(old)
     elif new.migration.HasField("restored"):
         new.migration.ClearField("restored")
 
@@ -74,22 +72,22 @@ def _needs_only(tx: ReadTx, service: api.Service, job: api.Service) -> bool:
         for name in dependencies.awaited([service])
         for other in tx.services.find(by.name(name))
     )
-    is_dormant = runs.has_schedule(service) or stopping.is_off(service.spec)
+    is_dormant = runs.is_scheduled(service) or stopping.is_off(service.spec)
     return is_dormant and all(other.id == job.id or _is_complete(tx, other) for other in others)
 
 
-def mark_restored(service: api.Service, *, skips: bool = False) -> None:
+def mark_restored(service: api.Service, *earlier: api.ServiceSpec) -> None:
     """Record that the service's current run only repeats one that has completed before."""
     restored = service.migration.restored
     restored.spec_version = service.spec_version.index
     restored.job_iteration = services.job_iteration(service)
-    restored.skipped = skips or options.of_service(service.spec).skip_on_rollback
+    restored.skipped = dependencies.skips_rollbacks(service, *earlier)
 
 
 def runs_once(tx: ReadTx, service: api.Service) -> bool:
     """Return whether the service is a job without a schedule, or has to complete for another."""
     if services.is_job(service):
-        return not runs.has_schedule(service)
+        return not runs.is_scheduled(service)
     return bool(exclusive.awaiting(tx, service))
 
 

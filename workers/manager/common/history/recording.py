@@ -206,6 +206,7 @@ def _remember_state(tx: ReadTx, stack: StackHistory, service: api.Service) -> No
         pins={affinity.slot_of(pin): pin.node_id for pin in tx.pins.find(by.service(service.id))},
         replicas=stopping.started(service.spec).replicated.replicas,
         stopped=is_stopped or service_history.is_manual_run_over(tx, service),
+        had_schedule=service.runs.had_schedule,
     )
     stack.removed[service.spec.annotations.name].CopyFrom(state)
 

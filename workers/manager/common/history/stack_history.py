@@ -141,7 +141,7 @@ def mark_failures(tx: ReadTx, history: StackHistory, current: Iterable[Revision]
 def _affects_stack(spec: api.ServiceSpec, *, is_changed: bool) -> bool:
     """No deployment waits for a scheduled job. Supervisor's programs change one by one."""
     is_program = supervisor_programs.identify(spec.annotations) is not None
-    return not runs.has_schedule(api.Service(spec=spec)) and (is_changed or not is_program)
+    return not runs.is_scheduled(api.Service(spec=spec)) and (is_changed or not is_program)
 
 
 def read_with_failures(tx: ReadTx, name: str, now: float) -> StackHistory:

@@ -44,7 +44,7 @@ def is_bad(
     new = [task for task in own if not releases.is_outdated(task, service)]
     if is_failing(tx, service, now):
         return True
-    if runs.has_schedule(service):
+    if runs.is_scheduled(service):
         has_completed = any(map(tasks.has_completed, new))
         return is_change and bool(new) and runs.has_failed(service) and not has_completed
     if _has_failed_trial(tx, service, current, new, now):

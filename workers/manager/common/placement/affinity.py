@@ -17,7 +17,6 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.task_labels import TaskLabel
 from swarmd.rules import labels, volumes
-from swarmd.rules.jobs import runs
 from swarmd.rules.networking.private_networks import shares_host_network
 from swarmd.rules.replicas import traits
 from swarmd.rules.runtime import anonymous_volumes, replica_data
@@ -291,7 +290,7 @@ def last_node(task: api.Task) -> str:
 
 def can_skip_node(tx: ReadTx, task: api.Task) -> bool:
     """Return whether the task's node lacks a prerequisite and another node is left to try."""
-    if not tasks.lacks_prerequisite(task) or runs.is_failure_hook(task):
+    if not tasks.lacks_prerequisite(task) or tasks.is_failure_hook(task):
         return False
     affinity = resolve(tx, task)
     if affinity.pinned or services.is_per_node(tx.services.get(task.service_id)):

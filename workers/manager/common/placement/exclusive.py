@@ -35,22 +35,32 @@ def is_exclusive(tx: ReadTx, service: api.Service) -> bool:
         is_step = labels.STACK in spec.annotations.labels and (
             spec.replicated_job.total_completions == 1
         )
-        applies = is_step or runs.has_schedule(service) or bool(awaiting(tx, service))
+        applies = is_step or runs.is_scheduled(service) or bool(awaiting(tx, service))
     else:
-        applies = (
-            services.is_replicated(service)
-            and defaults.restart_condition(spec.task) != api.RestartPolicy.ANY
-            and bool(awaiting(tx, service))
-        )
+        applies = _is_awaited_service(tx, service)
     return applies and not (
         node_loss.has_other_policy(spec) or options.of_service(spec).run_at_boot
+    )
+
+
+def runs_once(tx: ReadTx, service: api.Service) -> bool:
+    """Return whether the service is a job or migration that no interruption repeats."""
+    applies = services.is_job(service) or _is_awaited_service(tx, service)
+    return applies and not runs.repeats_interrupted(service)
+
+
+def _is_awaited_service(tx: ReadTx, service: api.Service) -> bool:
+    return (
+        services.is_replicated(service)
+        and defaults.restart_condition(service.spec.task) != api.RestartPolicy.ANY
+        and bool(awaiting(tx, service))
     )
 
 
 def mark(tx: ReadTx, task: api.Task) -> None:
     """Label a task that is being assigned, if its service is exclusive."""
     service = tx.services.get(task.service_id)
-    if service is None or not is_exclusive(tx, service) or runs.is_failure_hook(task):
+    if service is None or not is_exclusive(tx, service) or tasks.is_failure_hook(task):
         return
     seconds = 0.0
     if not node_loss.lease_seconds(task) and _gets_lease(tx, service, task):
@@ -68,7 +78,7 @@ def _gets_lease(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
         return True  # the holder's node may have been removed
     # If no other node can take over, a lease would only interrupt the job.
     is_only_manager = [manager.id for manager in managers] == [node.id]
-    return not (is_only_manager or (runs.has_schedule(service) and _has_one_node(tx, task)))
+    return not (is_only_manager or (runs.is_scheduled(service) and _has_one_node(tx, task)))
 
 
 def _has_one_node(tx: ReadTx, task: api.Task) -> bool:

@@ -88,23 +88,6 @@ def replace(tx: WriteTx, task: api.Task, service: api.Service, now: float, rng: 
     new_task.put(tx, replacement, service)
 
 
-def renew(tx: WriteTx, task_id: str, now: float, rng: Random) -> None:
-    """Replace a task that is still waiting by one with the current spec and the same start time."""
-    task = tx.tasks.get(task_id)
-    service = tx.services.get(task.service_id) if task is not None else None
-    if task is None or service is None or task.desired_state != _READY:
-        return
-    replacement = build_replacement(tx, task, service, now, rng, purpose=Purpose.FILL)
-    if replacement.spec_version != task.spec_version:
-        shut_down(tx, task.id)
-        attempt = TaskLabel.RESTART_ATTEMPT.read(task)
-        failures = TaskLabel.RESTART_FAILURES.read(task)
-        delay = max(0.0, tasks.start_time(task) - now)
-        restart_policy.mark(replacement, restart_policy.Restart(attempt, failures, delay))
-        replacement.desired_state = _READY
-        new_task.put(tx, replacement, service)
-
-
 def _stop_outdated_peers(tx: WriteTx, task: api.Task, service: api.Service) -> None:
     """Stop the tasks that a start-first update left in the slot, if the order has changed since."""
     peers = [] if services.is_job(service) else slots.desired(slots.of(tx, service, task))
@@ -320,7 +303,7 @@ def stopping_tasks(tx: ReadTx, service: api.Service, task: api.Task) -> list[api
             exclusive.may_be_running(tx, other)
             or (
                 not tasks.is_wanted_job(other)
-                and (other.job_iteration == task.job_iteration or runs.has_schedule(service))
+                and (other.job_iteration == task.job_iteration or runs.is_scheduled(service))
                 and start_order.may_be_running(tx, other)
             )
         )

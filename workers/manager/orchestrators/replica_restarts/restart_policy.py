@@ -51,7 +51,7 @@ def should_restart(task: api.Task, slot: Sequence[api.Task]) -> bool:
     A task that is lost with its node needs no attempt. If its condition is `none`, it is replaced
     only once it is known not to have exited by itself.
     """
-    if node_loss.is_unresolved_migration(task):
+    if node_loss.is_unresolved_migration(task) or task_restarts.is_cut_short(task):
         return False
     if tasks.has_outcome(task):
         return task_restarts.should_restart(task, _attempts(task, slot))

@@ -10,6 +10,7 @@ from swarmd.api import nodes, services, times
 from swarmd.api.conditions import NodeCondition, UpdateCondition
 from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
 from swarmd.api.protos.proxy_pb2 import Domain
+from swarmd.rules.display.runs import describe
 from swarmd.rules.display.words import counted
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import node_loss
@@ -233,11 +234,9 @@ def observe_rescheduling(tx: ReadTx, now: float) -> Observation:
 
 
 def observe_status(service: api.Service) -> Iterator[Observation]:
-    """Yield the failed run, rollback or failed update that a service's status records."""
+    """Yield the rollback or failed update that a service's status records."""
     name, status = service.spec.annotations.name, service.update_status
-    if runs.has_schedule(service):
-        if runs.has_failed(service) and not UpdateCondition.RUN_CANCELLED.holds(status):
-            yield job_failure(service, status.message)
+    if runs.is_scheduled(service):
         return
     started = str(times.seconds(status.started_at))
     message = f"service {name}: {status.message}"
@@ -252,8 +251,19 @@ def observe_status(service: api.Service) -> Iterator[Observation]:
 
 def job_failure(service: api.Service, reason: str) -> Observation:
     message = f"job {service.spec.annotations.name} {reason}"
-    run = str(services.job_iteration(service))
-    return observation(f"job/{service.id}", run, about(service), "job.failed", message)
+    run, occurrence = runs.last(service), str(services.job_iteration(service))
+    if run and run.cause == run.BOOT:
+        occurrence += f" {run.started_at}"
+    return observation(f"job/{service.id}", occurrence, about(service), "job.failed", message)
+
+
+def observe_run(service: api.Service, since: float) -> Iterator[Observation]:
+    """Yield the failure of a job's newest finished run, unless it ended before `since`."""
+    run = runs.last(service)
+    is_current = run is not None and run.number == services.job_iteration(service)
+    if run and is_current and run.outcome in runs.FAILURES and run.ended_at >= since:
+        text = f"run {run.number} {describe(run)}" if runs.is_scheduled(service) else describe(run)
+        yield job_failure(service, text)
 
 
 def default_severity(event: str) -> str:

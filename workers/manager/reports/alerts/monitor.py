@@ -107,6 +107,7 @@ class AlertMonitor:
         for service in tx.services.find():
             self._services_to_check.add(service.id)
             with self._guard:
+                self._observe(detection.observe_run(service, since))
                 if times.seconds(service.meta.updated_at) > since:
                     self._observe(detection.observe_status(service))
                 if self._reports_exits(service.id):
@@ -145,8 +146,15 @@ class AlertMonitor:
                 self._observe_node(changed, event.old)
         else:
             self._services_to_check.add(changed.id)
-            if isinstance(event, Updated) and changed.update_status != event.old.update_status:
-                self._observe(detection.observe_status(changed))
+            if isinstance(event, Updated):
+                self._observe_service(changed, event.old)
+
+    def _observe_service(self, service: api.Service, old: api.Service) -> None:
+        if service.update_status != old.update_status:
+            self._observe(detection.observe_status(service))
+        if service.runs != old.runs:
+            since = delivery.enabled_at(self._store.view(), self._clock.now())
+            self._observe(detection.observe_run(service, since))
 
     def _observe_exits(self, event: Any) -> None:
         service = self._store.view().services.get(event.object.service_id)
@@ -252,9 +260,7 @@ class AlertMonitor:
         found = outages.observe_state(
             summary, is_down=seconds <= 0 and not is_active, stable_at=now - stable
         )
-        self._observe(
-            [*outages.observe_job(summary, delivery.enabled_at(tx, now)), *filter(None, [found])]
-        )
+        self._observe([*outages.observe_job(summary), *filter(None, [found])])
         waits = [seconds if seconds > 0 else math.inf, summary.expires_at - now]
         if is_active and not found and seconds == math.inf and summary.running:
             waits.append(_POLL_SECONDS)  # until its tasks are stable

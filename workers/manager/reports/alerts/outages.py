@@ -85,7 +85,7 @@ def _delays(summary: Summary) -> Iterator[tuple[object, float]]:
     for item in summary.not_working:
         if item.cause is Cause.NOT_LISTENING:  # Its node has already waited.
             yield item.slot.key, 0.0
-        # `observe_job` reports the failures of jobs.
+        # `observe_job` and `observe_run` report the failures of jobs.
         if not (is_job and (item.state is State.FAILED or item.cause is Cause.CRASH_LOOP)):
             # The runs of a worker that recycles can be too short to be seen.
             states[item.task.id if item.recycles else item.slot.key] = item.state
@@ -100,17 +100,11 @@ def _delays(summary: Summary) -> Iterator[tuple[object, float]]:
             yield key, PROBLEM_SECONDS
 
 
-def observe_job(summary: Summary, since: float) -> Iterator[Observation]:
-    """Yield the failure of a job's run, unless it ended before `since` or has a schedule."""
+def observe_job(summary: Summary) -> Iterator[Observation]:
+    """Yield the failure of a run whose retries keep it from ending."""
     for replica in summary.not_working if services.is_job(summary.service) else ():
         if replica.cause is Cause.CRASH_LOOP:
             yield job_failure(summary.service, f"is failing repeatedly: {replica.reason}")
-        elif (
-            replica.state is State.FAILED
-            and not summary.has_schedule
-            and tasks.since(replica.task) > since
-        ):
-            yield job_failure(summary.service, f"failed: {replica.reason}")
 
 
 def observe_state(summary: Summary, *, is_down: bool, stable_at: float) -> Observation | None:

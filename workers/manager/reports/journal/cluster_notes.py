@@ -7,9 +7,9 @@ from google.protobuf.message import Message
 
 from swarmd import api
 from swarmd.api import services
-from swarmd.api.conditions import UpdateCondition
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.rules.display.runs import describe
 from swarmd.rules.display.words import counted
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import breakers
@@ -116,10 +116,9 @@ def _describe_service_update(new: api.Service, old: api.Service) -> Iterable[Not
         action = "rolled back" if is_rollback else "updated"
         yield _service_note(new, action, _describe_version(new, old))
     message = new.update_status.message
-    if runs.has_schedule(new):
-        run = UpdateCondition.RUN.detail(new.update_status)
-        if run and message != old.update_status.message:
-            yield _service_note(new, "run", run)
+    if runs.is_scheduled(new):
+        if (run := runs.last(new)) and run != runs.last(old):
+            yield _service_note(new, "run", f"{run.number} {describe(run)}")
         return
     state = new.update_status.state
     if state != old.update_status.state and message:

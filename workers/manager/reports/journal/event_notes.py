@@ -8,16 +8,18 @@ from typing import Any
 
 from swarmd import api
 from swarmd.api import conditions, nodes, services, tasks, times
-from swarmd.api.conditions import TaskCondition, UpdateCondition
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.task_labels import TaskLabel
 from swarmd.rules import supervisor_programs
 from swarmd.rules.display import unclean_stops
+from swarmd.rules.display.runs import describe_last
 from swarmd.rules.display.words import counted
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import moves, stopping
 from swarmd.rules.releases import revisions
 from swarmd.rules.replicas import failures
-from swarmd.store import Event, ReadTx, Updated, by
+from swarmd.store import Event, ReadTx, Updated
+from workers.manager.common.history import job_runs
 from workers.manager.common.placement import causes, local_data
 from workers.manager.reports.journal import local_exits, task_notes
 from workers.manager.reports.journal.entries import Category, Note
@@ -112,7 +114,7 @@ def _describe_exit(task: api.Task) -> _Happening:
         return Category.FAILURE, "lost", error
     if failures.has_failed(task):
         return Category.FAILURE, "crashed" if failures.has_crashed(task) else "failed", error
-    if runs.is_failure_hook(task):
+    if tasks.is_failure_hook(task):
         return Category.ROUTINE, "ran", "the on-failure command"
     return Category.ROUTINE, "ran" if is_job else "exited", "succeeded" if is_job else "exit 0"
 
@@ -134,9 +136,19 @@ def _of_decision(new: api.Task, old: api.Task, tx: ReadTx) -> Iterator[_Happenin
             yield Category.FAILURE, "lost", reason
 
 
-def _of_forced_run(old: api.Service) -> Iterator[_Happening]:
-    if runs.has_schedule(old) and runs.is_running(old):
-        yield Category.FAILURE, "replaced", "it had not ended when another run was requested"
+def _of_run(new: api.Service, old: api.Service, tx: ReadTx) -> Iterator[_Happening]:
+    """Describe the end of a scheduled job's run, unless that of a task already shows it."""
+    if not runs.is_scheduled(old) or (before := runs.active(old)) is None:
+        return
+    same = (run for run in runs.read(new).entries if run.started_at and run.number == before.number)
+    run, following = next(same, before), runs.active(new)
+    if run.outcome == run.REPLACED and following:
+        is_due = following.cause == run.SCHEDULE
+        cause = "the next run was due" if is_due else "another run was requested"
+        yield Category.FAILURE, "replaced", f"it had not ended when {cause}"
+    is_shown = any(map(failures.has_failed, job_runs.list_tasks(tx, old)))
+    if run.outcome in (run.FAILED, run.TIMED_OUT) and not is_shown:
+        yield Category.FAILURE, "failed", describe_last(new)
 
 
 def _of_service(new: api.Service, old: api.Service, tx: ReadTx) -> Iterator[_Happening]:
@@ -148,16 +160,6 @@ def _of_service(new: api.Service, old: api.Service, tx: ReadTx) -> Iterator[_Hap
     elif new.spec.task.force_update > old.spec.task.force_update:
         if not services.is_job(new) and revisions.is_same(new.spec, old.spec):
             yield Category.CHANGE, "restarted", ""
-        yield from _of_forced_run(old)
     elif services.update_paused(new) and not (services.update_paused(old) or services.is_job(new)):
         yield Category.CHANGE, "paused", "the update replaces no more replicas"
-    elif services.job_iteration(new) > services.job_iteration(old):
-        if UpdateCondition.RUN_REPLACES.holds(new.update_status):
-            yield Category.FAILURE, "replaced", "it had not ended when the next run was due"
-    elif runs.has_failed(new) and not runs.has_failed(old):
-        run = services.job_iteration(new)
-        own = (
-            task for task in tx.tasks.find(by.service(new.id)) if task.job_iteration.index == run
-        )
-        if not any(map(failures.has_failed, own)):  # as after a timeout
-            yield Category.FAILURE, "failed", new.update_status.message
+    yield from _of_run(new, old, tx)

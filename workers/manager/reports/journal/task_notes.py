@@ -10,7 +10,6 @@ from swarmd.api.task_labels import TaskLabel
 from swarmd.rules import defaults
 from swarmd.rules.display import unclean_stops
 from swarmd.rules.display.words import counted
-from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import moves
 from swarmd.store import Created, Deleted, ReadTx, Updated
 from workers.manager.common import slots
@@ -153,7 +152,7 @@ def _creation_reason(task: api.Task, service: api.Service | None) -> str:
         return "it replaces a running task"
     if tasks.has_completed(task):
         return task.status.message  # a rollback has skipped it
-    if runs.is_failure_hook(task):
+    if tasks.is_failure_hook(task):
         return f"run {task.job_iteration.index} failed"
     if services.is_per_node(service):
         return "its node has no task for this service"

@@ -27,7 +27,6 @@ from workers.common.metrics import TaskCollector, create_app
 from workers.common.wsgi import App
 from workers.manager.common.guard import Guard
 from workers.manager.common.ipam import address_pool
-from workers.manager.reports.monitoring.job_successes import last_success
 from workers.manager.reports.states import StateCache
 
 _KINDS: Final = ("services", "networks", "secrets", "configs")
@@ -244,7 +243,7 @@ def _job_metrics(tx: ReadTx) -> Iterator[Metric]:
         labels=["service"],
     )
     for service in filter(runs.has_schedule, tx.services.find()):
-        succeeded.add_metric([service.spec.annotations.name], last_success(tx, service))
+        succeeded.add_metric([service.spec.annotations.name], runs.read(service).succeeded_at)
     yield succeeded
 
 
