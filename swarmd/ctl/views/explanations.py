@@ -96,7 +96,7 @@ def _describe_cause(run: runs.Run) -> str:
 
 def _describe_outcome(run: runs.Run) -> str:
     text = display_runs.outcome(run)
-    if run.outcome in runs.NOT_RUN and run.ended_at:
+    if run.outcome in runs.NOT_RUN and run.ended_at - run.due_at > LATE_SECONDS:
         text += f" until {words.clock(run.ended_at)}"
     return f"{text}: {run.reason}" if run.reason else text
 

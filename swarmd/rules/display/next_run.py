@@ -36,6 +36,13 @@ def _find_scheduled_run(service: api.Service, now: float) -> float | str:
         return "paused"
     if runs.has_schedule(service):
         due = due_times.next_at(service, schedule, now)
+        if (
+            due
+            and due <= now
+            and runs.active(service)
+            and schedule.overlap is schedules.Overlap.SKIP
+        ):
+            due = schedule.next_after(now)
     else:
         due = schedule.next_after(now)
     if due is None:

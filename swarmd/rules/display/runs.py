@@ -42,6 +42,14 @@ def describe_last(service: api.Service) -> str:
     return f"{f'run {run.number}' if runs.is_scheduled(service) else 'its run'} {describe(run)}"
 
 
+def describe_failure(service: api.Service) -> str:
+    """Describe the newest run, and name the command that repeats an interrupted one."""
+    if not runs.was_interrupted(service):
+        return describe_last(service)
+    command = f"swarmd restart {service.spec.annotations.name}"
+    return f"{describe_last(service)}; check its effects, or run it again with `{command}`"
+
+
 def outcome(run: Run) -> str:
     """Return the outcome in one or two words."""
     return Run.Outcome.Name(run.outcome).lower().replace("_", " ")

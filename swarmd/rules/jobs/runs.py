@@ -46,7 +46,8 @@ def is_disabled(spec: api.ServiceSpec) -> bool:
     job = spec.replicated_job
     if spec.HasField("replicated_job"):
         return not (job.max_concurrent and job.total_completions)
-    return stopping.is_stopped(spec) and labels.CRON not in spec.annotations.labels
+    is_paused_instead = labels.CRON in spec.annotations.labels
+    return spec.HasField("global_job") and not is_paused_instead and stopping.is_stopped(spec)
 
 
 def check_enabled(spec: api.ServiceSpec) -> None:

@@ -62,6 +62,8 @@ def _describe_start(service: api.Service, run: _Run) -> str:
 def _describe_end(service: api.Service, run: _Run) -> str:
     if run.outcome in (_Run.CANCELLED, _Run.REPLACED):
         return _STOPPED + _AFTER_FAILURE if service.runs.is_failing else _STOPPED
+    if run.outcome == _Run.TIMED_OUT:
+        return f"timed out after {times.format_duration(run.ended_at - run.started_at)}"
     return ": ".join(filter(None, (_PREFIXES.get(run.outcome), run.reason)))
 
 

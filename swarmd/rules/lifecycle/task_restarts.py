@@ -55,13 +55,12 @@ def is_cut_short(task: api.Task) -> bool:
     if not TaskLabel.RUNS_ONCE.is_set(task):
         return False
     status = task.status
-    if tasks.is_assigned(task):
+    if tasks.is_assigned(task) or status.state == api.TaskState.ORPHANED:
         return task.desired_state > api.TaskState.READY
     if status.state == api.TaskState.SHUTDOWN:
         return tasks.was_stopped_by_shutdown(task) or status.HasField("container")
-    if status.state == api.TaskState.FAILED:
-        return tasks.was_interrupted(task) or TaskCondition.OUTCOME_UNKNOWN.holds(status)
-    return status.state == api.TaskState.ORPHANED
+    is_lost = tasks.was_interrupted(task) or TaskCondition.OUTCOME_UNKNOWN.holds(status)
+    return status.state == api.TaskState.FAILED and is_lost
 
 
 def runs_once(service: api.Service) -> bool:

@@ -9,10 +9,9 @@ from typing import Final
 from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.api.conditions import TaskCondition
-from swarmd.rules.display.runs import describe_last
+from swarmd.rules.display.runs import describe_failure
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import moves
-from swarmd.rules.lifecycle.stopping import is_stopped
 from swarmd.rules.replicas.slots import Facts, counts
 from swarmd.rules.replicas.state import WORKING, Cause, Replica, State
 from swarmd.rules.replicas.summary import Summary
@@ -81,7 +80,7 @@ def evaluate(
     the tasks that were running when the wait began; earlier failures in their slots are ignored.
     A manager passes its `facts` for the nodes, the time and the circuit breaker.
     """
-    if runs.is_scheduled(service) or (runs.is_idle(service) and not is_stopped(service.spec)):
+    if runs.is_scheduled(service) or (runs.is_idle(service) and not _is_blocked(service.spec)):
         return Progress(Verdict.CONVERGED, 0, 0, is_final=True)  # There is no run to wait for.
     available = {node_id: api.Node() for node_id in node_ids}
     facts = facts or Facts(service, service_tasks, available)
@@ -111,17 +110,20 @@ def evaluate(
         failed_task = failed_task or _last_failure(service_tasks)
     elif services.update_in_progress(service):
         verdict = Verdict.WAITING  # the manager enforces the update's failure threshold
+    elif runs.was_interrupted(service):
+        verdict, is_final, reasons = Verdict.FAILED, True, (describe_failure(service),)
     elif failed:
         ended = (slot.last for slot in failed if not tasks.is_running(slot.last))
         verdict, is_final = Verdict.FAILED, any(_is_current(service, task) for task in ended)
     elif len(converged) == len(slots) == desired:
         verdict, is_final = Verdict.CONVERGED, _is_convergence_final(service, converged)
-    elif runs.was_interrupted(service):
-        verdict, is_final, reasons = Verdict.FAILED, True, (describe_last(service),)
     else:
         verdict = Verdict.WAITING
-        if services.is_job(service) and runs.is_idle(service):
-            reasons = (*reasons, "it was stopped")
+        if _is_blocked(service.spec):
+            reasons = (
+                *reasons,
+                "no task can start, because it is stopped or --max-concurrent is 0",
+            )
     any_running = any(slot.state is SlotState.RUNNING for slot in slots)
     goal = "complete" if services.is_job(service) or (converged and not any_running) else "running"
     task_ids = frozenset(slot.last.id for slot in slots if not slot.is_proven)
@@ -172,6 +174,12 @@ def without_slots(
     if is_replicated:
         view.spec.replicated.replicas -= len(excluded)
     return view, others
+
+
+def _is_blocked(spec: api.ServiceSpec) -> bool:
+    """Return whether a job has work that its settings keep it from doing."""
+    has_work = spec.replicated_job.total_completions or spec.HasField("global_job")
+    return bool(has_work) and runs.is_disabled(spec)
 
 
 def _desired_count(service: api.Service, slots: Sequence[_Slot]) -> int:

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from swarmd.api import nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.rules import defaults, labels
-from swarmd.rules.display.runs import describe, describe_last
+from swarmd.rules.display.runs import describe, describe_failure, describe_last
 from swarmd.rules.jobs import due_times, outcomes, runs
 from swarmd.rules.lifecycle import breakers, stopping, task_restarts
 from swarmd.rules.releases import canaries, revisions
@@ -293,7 +293,7 @@ RULES: Final[tuple[Rule, ...]] = (
             or (runs.is_scheduled(s.service) and runs.has_failed(s.service))
         ),
         State.FAILED,
-        lambda s: describe_last(s.service),
+        lambda s: describe_failure(s.service),
     ),
     Rule("A replica has a problem", lambda s: s.worst and s.worst.state in PROBLEMS),
     Rule(

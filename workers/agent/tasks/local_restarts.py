@@ -162,6 +162,8 @@ class LocalRestarts:
         """Return whether the task must wait, because a manager may move or replace it."""
         if task.id not in self._from_previous_boot or self._contact.has_connected:
             return False
+        if TaskLabel.RUNS_ONCE.is_set(task):
+            return True  # A manager may have given its run to another task.
         if mobility.cannot_move(task):
             return self._expects_own_manager()
         return self._expects_manager() or not (self._is_alone or may_resume(task))

@@ -10,6 +10,7 @@ from swarmd import api
 from swarmd.api import tasks, times
 from swarmd.api.conditions import NodeCondition
 from swarmd.api.protos import dispatcher_pb2_grpc
+from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import PermissionDeniedError, Status, SwarmError
@@ -416,7 +417,11 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
             is_due = tasks.is_wanted_job(task) and task.desired_state > api.TaskState.READY
             if is_due and tasks.is_assigned(task) and not tasks.has_started(task):
                 status = api.TaskStatus(timestamp=times.timestamp(self._clock.now()))
-                tasks.mark_stopped_by_shutdown(status, task.id)
+                if TaskLabel.RUNS_ONCE.is_set(task):  # This shows that another task may run.
+                    status.state = api.TaskState.REJECTED
+                    status.err = tasks.engine_lost_message(task.id, "node")
+                else:
+                    tasks.mark_stopped_by_shutdown(status, task.id)
                 self._updates.report_task(task.id, status)
 
     async def _expire(self) -> None:

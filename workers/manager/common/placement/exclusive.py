@@ -89,9 +89,10 @@ def _has_one_node(tx: ReadTx, task: api.Task) -> bool:
 
 
 def release_if_waiting(task: api.Task) -> None:
-    """Remove the label from a task that is being stopped before it was allowed to start."""
-    if task.desired_state <= api.TaskState.READY and TaskLabel.EXCLUSIVE.is_set(task):
+    """Remove the labels from a task that ends before it was allowed to start."""
+    if task.desired_state <= api.TaskState.READY and task.annotations.labels:
         TaskLabel.EXCLUSIVE.clear(task)
+        TaskLabel.RUNS_ONCE.clear(task)
 
 
 def may_be_running(tx: ReadTx, task: api.Task) -> bool:

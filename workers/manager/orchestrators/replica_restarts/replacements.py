@@ -333,6 +333,8 @@ def start(tx: WriteTx, task_id: str, now: float) -> api.Task | None:
     if task is None or service is None or task.desired_state != _READY:
         return None
     updated = tx.tasks.copy(task_id)
+    if task.status.state == api.TaskState.ORPHANED:
+        exclusive.release_if_waiting(updated)
     updated.desired_state = new_task.target_state(service)
     restart_policy.mark_held(updated, now)
     return tx.tasks.update(updated)
