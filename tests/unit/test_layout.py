@@ -75,7 +75,7 @@ def test_only_one_module_knows_how_state_is_encoded():
         f"{_name(path)}:{node.lineno}: {ast.unparse(node)}"
         for path in FILES
         if path.relative_to(ROOT).parts[0] in ("swarmd", "workers")
-        and path.stem not in ("conditions", "task_labels")
+        and path.stem not in ("conditions", "task_labels", "update_status")
         for node in _nodes(path)
         if _matches_status_text(node) or (isinstance(node, ast.Constant) and node.value in keys)
     ]

@@ -21,8 +21,8 @@ services:
     image: host
     working_dir: .
     command: sh -c 'until [ -e go ]; do sleep 0.1; done; cat db > migrated'
-    depends_on: {db: {condition: service_healthy}}
-    deploy: {mode: replicated-job, restart_policy: {condition: none}}
+    depends_on: {db: {condition: service_healthy, restart: true}}  # which repeats no job
+    deploy: {mode: replicated-job}
   db:
     image: host
     working_dir: .

@@ -78,38 +78,6 @@ UPDATES = {
     },
     f"canary failed {FAILURE}": {UpdateCondition.TASK_FAILED: "t1"},
     "canary running on 1 replica, waiting for promotion": {},
-    "run 3 began by command": {UpdateCondition.RUN: "3 began by command"},
-    "run 3 completed after 2s": {
-        UpdateCondition.RUN: "3 completed after 2s",
-        UpdateCondition.RUN_COMPLETED: "2s",
-    },
-    "run 3 failed after 2s: the job was stopped": {
-        UpdateCondition.RUN: "3 failed after 2s: the job was stopped",
-        UpdateCondition.RUN_FAILED: "2s: the job was stopped",
-        UpdateCondition.RUN_CANCELLED: "2s",
-    },
-    "run 3 failed after 2s: step 1 completed after 1s": {
-        UpdateCondition.RUN: "3 failed after 2s: step 1 completed after 1s",
-        UpdateCondition.RUN_FAILED: "2s: step 1 completed after 1s",
-    },
-    "run 3 began; what is due meanwhile is skipped": {
-        UpdateCondition.RUN: "3 began; what is due meanwhile is skipped",
-        UpdateCondition.RUN_SKIPS: "run 3 began",
-    },
-    "run 3 began; the next one begins when it ends": {
-        UpdateCondition.RUN: "3 began; the next one begins when it ends",
-        UpdateCondition.RUN_QUEUES: "run 3 began",
-    },
-    "run 3 began, replacing the previous run again": {
-        UpdateCondition.RUN: "3 began, replacing the previous run again",
-        UpdateCondition.RUN_REPLACES: "run 3 began",
-        UpdateCondition.RUN_REPLACES_AGAIN: "run 3 began",
-    },
-    "run 3 began, after a failed run": {
-        UpdateCondition.RUN: "3 began, after a failed run",
-        UpdateCondition.RUN_FOLLOWS_FAILURE: "run 3 began",
-    },
-    "no run yet: it waits for its schedule": {},
 }
 NODES = {
     "node is shutting down": NodeCondition.SHUTTING_DOWN,
@@ -136,6 +104,7 @@ LABELS = [
     (TaskLabel.STOPPED, "swarmd.replica-stopped", "true", True),
     (TaskLabel.NODE_LOST, "swarmd.node-lost", "true", True),
     (TaskLabel.EXCLUSIVE, "swarmd.exclusive", "85.000", 85.0),
+    (TaskLabel.RUNS_ONCE, "swarmd.runs-once", "true", True),
     (TaskLabel.FAILURE_HOOK, "swarmd.aftermath", "true", True),
     (TaskLabel.PREVIOUS_NODE, "swarmd.previous-node", "n1", "n1"),
     (TaskLabel.LEFT_DATA, "swarmd.left-data", "db stays on n1", "db stays on n1"),

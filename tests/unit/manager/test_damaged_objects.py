@@ -28,7 +28,6 @@ from workers.manager.membership.leadership import Leadership
 from workers.manager.reports.alerts import targets
 from workers.manager.reports.alerts.server import AlertsApi
 from workers.manager.reports.condition.server import ConditionApi
-from workers.manager.reports.monitoring.job_successes import JobSuccesses
 from workers.manager.reports.monitoring.metrics import ServiceCounters, StoreCollector
 from workers.manager.wiring.components import leader_components
 
@@ -53,7 +52,7 @@ class Cluster(ControlPlane):
         self.agents.clear()
         args = self.store, self.clock, Random(next(self._seeds))
         self.dispatcher = Dispatcher(*args)
-        extra = self.dispatcher, AlertsApi(*args), DiscoveryApi(*args[:2]), JobSuccesses(self.store)
+        extra = self.dispatcher, AlertsApi(*args), DiscoveryApi(*args[:2])
         leadership = Leadership(self.store, partial(leader_components, *args, *extra))
         self._leader = asyncio.create_task(leadership.run())
         await wait_running(self.dispatcher)
@@ -153,7 +152,7 @@ async def deploy_victims(cluster):
     await cluster.create(network, builders.secret(), builders.config(), builders.volume())
     scheduled, everywhere = job("scheduled"), service("everywhere")
     scheduled.spec.annotations.labels[labels.CRON] = "* * * * *"
-    runs.wait_for_first(scheduled)
+    runs.publish(scheduled)
     getattr(everywhere.spec, "global").SetInParent()
     attached = service("attached", networks=[{"target": network.id}])
     attached.spec.endpoint.ports.add(target_port=80, publish_mode="HOST")

@@ -116,6 +116,7 @@ async def test_task_without_restarts_is_replaced_only_once_it_is_orphaned(plane,
 async def test_service_can_opt_in_to_immediate_replacement(plane, build):
     definition = build()
     definition.spec.task.restart.condition = Condition.ON_FAILURE
+    definition.spec.annotations.labels["swarmd.node-loss"] = "replace"
     definition.spec.annotations.labels["swarmd.node-loss.delay"] = "0s"
     deployed = await plane.deploy(definition)
     await plane.connect("b")

@@ -40,12 +40,29 @@ async def test_service_resumes_without_using_an_attempt(plane, condition, replic
 
 
 @pytest.mark.parametrize("mode", ["replicated_job", "global_job"])
-async def test_interrupted_job_runs_again(plane, mode):
-    migrate = await plane.deploy(job(mode=mode))
+@pytest.mark.parametrize(
+    ("image", "labels", "repeats"),
+    [
+        ("host", {}, False),
+        ("nginx", {"swarmd.cron": "@every 10s", "swarmd.cron.missed": "skip"}, False),
+        ("host", {"swarmd.node-loss": "replace"}, True),
+        ("host", {"swarmd.run-at-boot": "true"}, True),
+        ("nginx", {}, True),
+    ],
+    ids=["process", "scheduled container", "replace", "run at boot", "container of Docker"],
+)
+async def test_interrupted_job_runs_again_only_if_it_asks(plane, mode, image, labels, repeats):
+    migrate = job(mode=mode)
+    migrate.spec.task.container.image = image
+    migrate.spec.annotations.labels.update(labels)
+    await plane.deploy(migrate)
+    await plane.wait(11)
     await plane.shut_down("a")
     await plane.start_leader()
     await plane.connect("a")
-    assert [task.status.state for task in plane.tasks(migrate)] == [State.SHUTDOWN, State.RUNNING]
+    states = [task.status.state for task in plane.tasks(migrate)]
+    assert [State.SHUTDOWN, *([State.RUNNING] if repeats else [])] == states
+    assert repeats != runs.was_interrupted(plane.get(migrate))
 
 
 async def test_node_that_shuts_down_keeps_its_tasks_but_gets_no_new_ones(plane):
@@ -160,6 +177,7 @@ async def interrupt_scheduled_run(plane, overlap="skip"):
     backup = job("backup", "global_job")
     backup.spec.annotations.labels["swarmd.cron"] = "* * * * *"
     backup.spec.annotations.labels["swarmd.cron.overlap"] = overlap
+    backup.spec.annotations.labels["swarmd.node-loss"] = "replace"
     await plane.deploy(backup)
     await plane.wait(45)
     await plane.shut_down("a")

@@ -1,38 +1,31 @@
-"""The text that users see for stored run messages and journal entries."""
+"""The text that users see for runs and journal entries."""
 
 import pytest
 
 from swarmd.api.protos.journal_pb2 import JournalEntry
-from swarmd.rules.display import journal
-from swarmd.rules.jobs import runs
+from swarmd.rules.display import journal, runs
+from swarmd.rules.jobs.runs import Run
 
 
 @pytest.mark.parametrize(
-    ("stored", "displayed"),
+    ("fields", "text"),
     [
-        ("no run yet: it waits for its schedule", "waiting for the first scheduled run"),
+        ({"cause": Run.REQUEST}, "started manually"),
         (
-            "run 2 began by command; the next one begins when it ends",
-            "run 2 started manually; the next run is queued",
+            {"cause": Run.SCHEDULE, "overlaps": True},
+            "started on schedule; it is still active at its next due time",
         ),
-        (
-            "run 2 began by its schedule; what is due meanwhile is skipped",
-            "run 2 started on schedule; overlapping runs are skipped",
-        ),
-        ("run 2 failed after 1s: began by command", "run 2 failed after 1s: began by command"),
+        ({"outcome": Run.SUCCEEDED}, "completed after 3s"),
+        ({"outcome": Run.FAILED, "reason": "exit code 1"}, "failed after 3s: exit code 1"),
+        ({"outcome": Run.CANCELLED}, "was cancelled after 3s"),
+        ({"outcome": Run.UNKNOWN}, "has an unknown outcome"),
+        ({"outcome": Run.MISSED, "reason": "no leader"}, "was missed: no leader"),
     ],
 )
-def test_run_message(stored: str, displayed: str):
-    assert displayed == runs.display_message(stored)
+def test_run(fields, text):
+    assert text == runs.describe(Run(started_at=10, ended_at=13, **fields))
 
 
-@pytest.mark.parametrize(
-    ("entry", "displayed"),
-    [
-        (JournalEntry(what="run", why="1 began by command"), ("run", "1 started manually")),
-        (JournalEntry(what="held", why="exit code 3"), ("breaker opened", "exit code 3")),
-        (JournalEntry(what="joined"), ("joined", "")),
-    ],
-)
-def test_journal_entry(entry: JournalEntry, displayed: tuple[str, str]):
-    assert displayed == (journal.display_event(entry), journal.display_reason(entry))
+@pytest.mark.parametrize(("what", "displayed"), [("held", "breaker opened"), ("joined", "joined")])
+def test_journal_entry(what, displayed):
+    assert displayed == journal.display_event(JournalEntry(what=what))

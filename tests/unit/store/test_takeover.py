@@ -8,12 +8,13 @@ from swarmd import api
 from swarmd.api import tasks, times
 from swarmd.api.protos.node_loss_pb2 import Lease
 from swarmd.api.protos.revisions_pb2 import Revision
+from swarmd.ctl.commands.service.flags.service_mode import set_mode
 from swarmd.errors import CorruptStateError
 from swarmd.rules import labels, supervisor_programs
-from swarmd.rules.jobs import runs, schedules
+from swarmd.rules.jobs import due_times, runs, schedules
 from swarmd.store import Row, Snapshot
 from swarmd.store.takeover import VERSION_GAP, Host, Takeover, take_over
-from tests.support.objects import builders
+from tests.support.objects import builders, job_runs
 from workers.manager.orchestrators.replica_restarts import restart_policy
 
 NOW = 1_800_000_000.0
@@ -175,8 +176,8 @@ HOUR = 3600.0
 def make_job(schedule, *, last_run, mode="replicated_job", **options):
     job = builders.service("report", labels={labels.CRON: schedule} if schedule else {})
     job.spec.annotations.labels.update({f"{labels.CRON}.{k}": v for k, v in options.items()})
-    getattr(job.spec, mode).SetInParent()
-    runs.begin(job, last_run, runs.BY_SCHEDULE)
+    set_mode(job.spec, mode.replace("_", "-"))
+    job_runs.begin(job, last_run)
     return job
 
 
@@ -193,12 +194,12 @@ def make_job(schedule, *, last_run, mode="replicated_job", **options):
 )
 def test_runs_that_were_due_since_the_backup_are_skipped(schedule, options, next_run, skipped):
     job = make_job(schedule, last_run=NOW - 5 * HOUR, **options)
-    runs.end(job, NOW - 5 * HOUR + 1)
+    job_runs.end(job, NOW - 5 * HOUR + 1)
 
     result = restore(builders.cluster(), manager("old"), job)
 
     restored = get_objects(result, api.Service)[job.id]
-    due = runs.next_at(restored, schedules.read(restored.spec), NOW + 1)
+    due = due_times.next_at(restored, schedules.read(restored.spec), NOW + 1)
     assert (due and due - NOW, result.skipped) == (next_run, skipped)
 
 

@@ -8,12 +8,13 @@ import pytest
 
 from swarmd import api
 from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import SystemClock
 from swarmd.errors import ResourceExhaustedError
 from swarmd.security.encryption import RecordCipher
 from swarmd.store import SqliteBackend, Store
 from swarmd.store.write_buffer import WriteBuffer
-from tests.support.objects import builders
+from tests.support.objects import builders, job_runs
 from tests.support.objects.store_helpers import add, edit
 
 
@@ -160,3 +161,26 @@ async def test_unsaved_changes_are_not_applied_to_an_older_file(disk, service, t
     shutil.copy(tmp_path / "backup", disk.path)
     async with disk.store() as store:
         assert service.spec == store.view().services.get(service.id).spec
+
+
+async def test_scheduled_run_does_not_start_unless_it_is_saved(disk):
+    job = builders.service(labels={"swarmd.cron": "@daily"})
+    job.spec.replicated_job.total_completions = 1
+    async with disk.store() as store:
+        await add(store, job)
+        disk.is_full = True
+        with pytest.raises(ResourceExhaustedError, match="nothing was changed"):
+            await edit(store, job, job_runs.begin)
+
+
+async def test_task_that_runs_once_waits_for_a_slow_disk(disk, service):
+    task = builders.task(service, state=api.TaskState.NEW)
+    TaskLabel.RUNS_ONCE.write(task, True)
+    async with disk.store() as store:
+        disk.responds.clear()
+        await add(store, builders.task(service))  # returns once the disk counts as slow
+        creation = asyncio.create_task(add(store, task))
+        await asyncio.wait([creation], timeout=0.2)
+        assert store.view().tasks.get(task.id) is None
+        disk.responds.set()
+        await creation

@@ -7,6 +7,8 @@ import random
 import pytest
 
 from swarmd import api
+from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.lifecycle import task_restarts
 from tests.fakes.clock import FakeClock
 from tests.fakes.executor import FakeController, FakeExecutor, TaskBehaviour
 from tests.support.objects import builders
@@ -23,6 +25,7 @@ from workers.agent.networks.router import TrafficRouter
 from workers.agent.tasks.probes import Prober
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.task_manager import TaskContext, TaskManager
+from workers.agent.tasks.task_record import MissedEnd
 from workers.common.reconcile import reporting_to
 
 State = api.TaskState
@@ -35,6 +38,7 @@ class Statuses:
         self.recorded: dict[str, list[api.TaskStatus]] = {}
         self.writable = asyncio.Event()
         self.writable.set()
+        self.durable = asyncio.Event()
         self._changed = asyncio.Event()
 
     def record(self, task: api.Task, status: api.TaskStatus) -> None:
@@ -43,6 +47,9 @@ class Statuses:
 
     async def wait_saved(self) -> None:
         await self.writable.wait()
+
+    async def wait_durable(self) -> None:
+        await self.durable.wait()
 
     async def wait_state(self, task: api.Task, state: int) -> api.TaskStatus:
         while not (recorded := self.recorded.get(task.id)) or recorded[-1].state != state:
@@ -75,7 +82,7 @@ class Host:
             raise self.resolve_error
         return self.engine.controller(task, Dependencies(), None)
 
-    def assign(self, task: api.Task) -> TaskManager:
+    def assign(self, task: api.Task, missed_end=None) -> TaskManager:
         context = TaskContext(
             clock=self.clock,
             rng=random.Random(0),
@@ -93,7 +100,7 @@ class Host:
             on_status=lambda _: None,
             before_remove=do_nothing,
         )
-        manager = TaskManager(task, context, missed_end=None)
+        manager = TaskManager(task, context, missed_end)
         self.managers[task.id] = manager
         self.runs[task.id] = asyncio.create_task(manager.run())
         return manager
@@ -450,3 +457,23 @@ async def test_step_that_keeps_failing_is_a_node_problem(host, task, error, coun
     host.resolve_error = None
     await host.statuses.wait_state(task, State.RUNNING)
     assert [] == problems.details
+
+
+async def test_task_that_runs_once_starts_only_after_that_is_on_disk(host, task) -> None:
+    TaskLabel.RUNS_ONCE.write(task, True)
+    manager = host.assign(task)
+    await settle()
+    assert State.STARTING == manager.status.state
+    host.statuses.durable.set()
+    await host.statuses.wait_state(task, State.RUNNING)
+
+
+async def test_task_that_runs_once_is_not_started_again_after_a_boot(host) -> None:
+    task = builders.task(state=State.STARTING)
+    TaskLabel.RUNS_ONCE.write(task, True)
+    host.statuses.durable.set()
+    await host.engine.controller(task, Dependencies(), None).prepare()
+    manager = host.assign(task, MissedEnd(0.0, is_boot=True))
+    await settle()
+    assert task_restarts.is_cut_short(manager.snapshot())
+    assert State.FAILED == manager.status.state

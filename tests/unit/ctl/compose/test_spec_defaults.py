@@ -9,6 +9,7 @@ from swarmd.api.networks import NODES
 from swarmd.cli.doctor.stacks import describe
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.stack import build_stack
+from swarmd.rules import defaults
 from swarmd.rules.settings import spec_defaults
 from swarmd.rules.settings.spec_defaults import Source
 from tests.support.objects.compose import make_context, project
@@ -168,3 +169,24 @@ def test_doctor_prints_lines_that_fix_an_older_stack():
 def test_tz_that_differs_from_the_default_zone(variable, keys, warns):
     notices = build(f"{HOST}, environment: {{TZ: {variable}}}, {JOB % keys}").notices
     assert any("schedule, which is in Asia/Tokyo" in text for text in notices) == warns
+
+
+@pytest.mark.parametrize(
+    ("keys", "source", "condition"),
+    [
+        (f"{HOST}, {JOB % ''}", Source.DEPLOY, "NONE"),
+        (f"{HOST}, deploy: {{mode: global-job}}", Source.STACK_DEPLOY, "NONE"),
+        (f"{CONTAINER}, deploy: {{mode: replicated-job}}", Source.DEPLOY, "NONE"),
+        (f"{CONTAINER}, deploy: {{mode: replicated-job}}", Source.STACK_DEPLOY, "ANY"),
+        (f"{HOST}, restart: on-failure, deploy: {{mode: global-job}}", Source.DEPLOY, "ON_FAILURE"),
+        (
+            f"{HOST}, deploy: {{mode: global-job}}, x-swarmd: {{run_at_boot: true}}",
+            Source.DEPLOY,
+            "ANY",
+        ),
+        (HOST, Source.DEPLOY, "ANY"),
+    ],
+)
+def test_job_is_not_retried_by_default(keys, source, condition):
+    expected = api.RestartPolicy.RestartCondition.Value(condition)
+    assert expected == defaults.restart_condition(spec(keys, source).task)

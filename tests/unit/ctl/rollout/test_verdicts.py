@@ -233,6 +233,7 @@ def test_global_service_considers_only_available_nodes():
 def make_job(total: int = 2) -> api.Service:
     service = api.Service(id="j")
     service.spec.replicated_job.total_completions = total
+    service.spec.replicated_job.max_concurrent = total
     service.job_status.job_iteration.index = 3
     return service
 

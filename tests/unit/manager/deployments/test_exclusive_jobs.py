@@ -119,8 +119,8 @@ async def test_scheduled_job_continues_elsewhere_after_its_lease(plane, overlap)
     await plane.disconnect(task.node_id)
     await plane.wait(65)
     assert 1 == len(started(plane, "report"))
-    await plane.wait(10)
-    assert 2 == len(started(plane, "report"))
+    await plane.wait(75 if overlap == "skip" else 10)  # That run is not retried.
+    assert [1, 2] == [task.job_iteration.index for task in started(plane, "report")][:2]
 
 
 @pytest.mark.parametrize(

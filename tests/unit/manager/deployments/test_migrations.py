@@ -72,7 +72,9 @@ async def test_release_moves_and_scales_during_a_migration_and_is_updated_afterw
     await succeed(plane, *release(1), member("agent", 1, AFTER_MIGRATION, replicas=None))
     await plane.connect("b")
     plane.slow.add(("migrate", 2))
-    deployment = await plane.begin(*release(2), member("agent", 2, AFTER_MIGRATION, replicas=None))
+    job, web = release(2)
+    job.annotations.labels["swarmd.node-loss"] = "replace"
+    deployment = await plane.begin(job, web, member("agent", 2, AFTER_MIGRATION, replicas=None))
     await plane.connect("c")
     await plane.shut_down("a")
     await scale(plane, 3)
@@ -144,6 +146,7 @@ async def test_rollback_skips_the_job_and_the_next_deployment_runs_it(plane, spe
 async def test_failure_of_a_repeated_job_is_a_warning(plane, kind):
     def specs(version):
         job, web = release(version)
+        job.annotations.labels[SKIP] = "false"
         if kind == "service":
             job.replicated.replicas = 1
         return (member("web", 2),) if (kind, version) == ("removed", 2) else (job, web)
@@ -189,11 +192,11 @@ async def test_history_of_an_older_manager_identifies_the_working_release(plane)
     await assert_operable(plane, 1)
 
 
-@pytest.mark.parametrize("spec", [member("web", 1), report(1)], ids=["service", "schedule"])
-async def test_only_a_job_without_a_schedule_can_be_skipped(plane, spec):
-    spec.annotations.labels[SKIP] = "true"
-    with pytest.raises(InvalidArgumentError, match="needs a job without a schedule"):
-        await plane.apply(spec)
+async def test_job_that_runs_at_boot_cannot_be_skipped(plane):
+    job, _ = skipping(1)
+    job.annotations.labels["swarmd.run-at-boot"] = "true"
+    with pytest.raises(InvalidArgumentError, match=r"cannot be combined with swarmd\.run-at-boot"):
+        await plane.apply(job)
 
 
 async def test_scheduled_job_cannot_run_at_boot(plane):

@@ -89,7 +89,9 @@ async def test_failure_waits_for_the_services_that_can_finish(plane):
 
 @pytest.mark.parametrize("phase", [Deployment.RUNNING, Deployment.ROLLING_BACK])
 async def test_new_leader_continues_a_deployment(plane, phase):
-    await plane.run(*release(1))
+    job, web = release(1)
+    job.annotations.labels["swarmd.skip-on-rollback"] = "false"
+    await plane.run(job, web)
     plane.slow |= {("migrate", 2), ("migrate", 1)}
     plane.broken.add(("web", 2))
     if phase == Deployment.ROLLING_BACK:

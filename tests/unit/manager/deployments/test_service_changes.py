@@ -6,9 +6,10 @@ from swarmd import api
 from swarmd.api import conditions, services
 from swarmd.api.protos.deployments_pb2 import Deployment, StartOperationRequest
 from swarmd.rules import labels
-from swarmd.rules.jobs import runs
+from swarmd.rules.jobs.runs import Run
 from swarmd.rules.lifecycle import switching
 from swarmd.rules.replicas.summary import Summary
+from tests.support.objects import job_runs
 from tests.unit.manager.common.history.releases import version_of
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration, release, report
@@ -152,11 +153,15 @@ async def test_failed_change_skips_a_release_that_never_became_ready(plane):
 
 
 @pytest.mark.parametrize(
-    ("failure", "expected"), [("exit 1", "failed"), (runs.STOPPED, "scheduled"), ("", "scheduled")]
+    ("failure", "expected"),
+    [(Run.FAILED, "failed"), (Run.CANCELLED, "scheduled"), (Run.SUCCEEDED, "scheduled")],
 )
 async def test_deployment_keeps_the_result_of_the_last_scheduled_run(plane, failure, expected):
     await plane.run(migration(1), report(1))
-    await plane.change(plane.service("report"), lambda job: runs.end(job, 0, failure))
+    await plane.change(
+        plane.service("report"),
+        lambda job: job_runs.begin(job, plane.clock.now()) or job_runs.end(job, 0, failure),
+    )
     assert Deployment.SUCCEEDED == (await plane.run(migration(1), report(2))).state
     facts = facts_of(plane.store.view(), plane.service("report"), plane.clock.now())
     assert expected == Summary(facts).state

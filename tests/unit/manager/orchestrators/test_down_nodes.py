@@ -18,7 +18,13 @@ from workers.manager.common.placement import data_homes
 DELAY = "swarmd.node-loss.delay"
 NEVER = {"swarmd.node-loss": "never"}
 AT_MOST_ONE = {"swarmd.node-loss": "at-most-one"}
-KINDS = pytest.mark.parametrize("build", [service, job])
+
+
+def movable_job(labels=None, **fields):
+    return job(labels={"swarmd.node-loss": "replace"} | (labels or {}), **fields)
+
+
+KINDS = pytest.mark.parametrize("build", [service, movable_job])
 
 
 async def lose_node(cluster, deployed, **status):
@@ -123,7 +129,7 @@ async def test_clean_shutdown_skips_only_the_default_delay(cluster, labels, node
 
 @KINDS
 async def test_drained_node_keeps_no_task_while_it_is_down(cluster, build):
-    web = build(labels=NEVER, restart=policy(delay=0))
+    web = build(labels=NEVER if build is service else {DELAY: "1h"}, restart=policy(delay=0))
     await lose_node(cluster, web, availability="DRAIN")
     assert ["b"] == cluster.locations(web)
 

@@ -18,7 +18,7 @@ async def start_run(cluster, labels=None, **fields):
     backup = job(**{"labels": labels, "restart": policy("NONE")} | fields)
     backup.job_status.job_iteration.index = 0
     backup.job_status.last_execution.CopyFrom(times.timestamp(cluster.clock.now()))
-    runs.wait_for_first(backup)
+    runs.publish(backup)
     await cluster.deploy(backup)
     await cluster.advance(FIRST_RUN)
     return backup
@@ -85,7 +85,7 @@ async def test_global_run_fails_if_one_node_fails(cluster):
 
 @pytest.mark.parametrize(
     ("change", "ending"),
-    [({"availability": "DRAIN"}, "completed after 20s"), ({"state": "DOWN"}, "its node is lost")],
+    [({"availability": "DRAIN"}, "completed after 20s"), ({"state": "DOWN"}, "server was lost")],
 )
 async def test_global_run_fails_for_a_lost_node_but_not_for_a_drained_one(cluster, change, ending):
     await cluster.add_nodes("b")
@@ -100,7 +100,7 @@ async def test_global_run_fails_for_a_lost_node_but_not_for_a_drained_one(cluste
 async def test_run_that_only_waits_for_a_node_ends_when_the_next_is_due(cluster, state):
     await cluster.add_nodes("b")
     await cluster.behave(a=State.COMPLETE)
-    backup = await start_run(cluster, per_node=True)
+    backup = await start_run(cluster, {"swarmd.node-loss": "replace"}, per_node=True)
     if state == "assigned":
         await cluster.set_node("b", state="DOWN", message=SHUT_DOWN)
     else:
@@ -124,7 +124,7 @@ async def test_run_that_is_active_on_a_healthy_node_is_not_interrupted(cluster, 
     await cluster.set_node("a", state="DOWN", message=SHUT_DOWN)
     await cluster.advance(61)
     stored = cluster.get(backup)
-    assert (1, True) == (stored.job_status.job_iteration.index, runs.active(stored))
+    assert (1, True) == (stored.job_status.job_iteration.index, bool(runs.active(stored)))
 
 
 async def test_hook_runs_where_the_last_task_exited_and_gets_the_reason(cluster):

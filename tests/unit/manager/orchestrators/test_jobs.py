@@ -138,7 +138,9 @@ async def test_drained_node_keeps_running_job_task():
 
 async def test_global_job_waits_for_old_task_to_stop():
     async with Cluster() as cluster:
-        await begin(cluster, node := builders.node(id="a"), batch := global_job())
+        batch = global_job()
+        batch.spec.annotations.labels["swarmd.node-loss"] = "replace"
+        await begin(cluster, node := builders.node(id="a"), batch)
         cluster.ignores_stop.add(cluster.running(batch)[0].id)
         drain, active = Availability.DRAIN, Availability.ACTIVE
         await cluster.change(node, lambda updated: setattr(updated.spec, "availability", drain))

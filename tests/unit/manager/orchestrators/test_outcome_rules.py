@@ -7,6 +7,7 @@ import pytest
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.jobs import outcomes
 from swarmd.rules.lifecycle import task_restarts
 from tests.support.objects import builders
 from workers.manager.orchestrators import job_plan
@@ -40,11 +41,12 @@ def test_boot_restores_the_attempts_of_a_service_that_runs_at_boot(runs_at_boot,
 
 
 @pytest.mark.parametrize(
-    ("state", "result"), [(State.SHUTDOWN, ""), (State.RUNNING, "its node is lost")]
+    ("state", "reason"), [(State.SHUTDOWN, ""), (State.RUNNING, "its server was lost")]
 )
-def test_stopped_job_task_fails_its_run_only_if_it_never_reported_its_end(state, result):
+def test_stopped_job_task_fails_its_run_only_if_it_never_reported_its_end(state, reason):
     job, task = job_with_task("global_job", state, State.SHUTDOWN)
-    assert result == job_plan.result(job, [task], job_plan.JobPlan())
+    other = builders.task(job, state=State.COMPLETE, node_id="other")
+    assert reason == outcomes.find_result(job, [task, other], {}.get).reason
 
 
 @pytest.mark.parametrize("state", [State.RUNNING, State.COMPLETE])

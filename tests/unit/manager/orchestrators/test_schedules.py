@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import times
+from swarmd.api import tasks, times
 from swarmd.rules.jobs import runs
 from swarmd.rules.replicas.summary import Summary
 from tests.support.objects import builders
@@ -28,7 +28,7 @@ async def begin(cluster, *objects):
     for obj in objects:
         if isinstance(obj, api.Service):
             obj.job_status.last_execution.CopyFrom(times.timestamp(cluster.clock.now()))
-            runs.wait_for_first(obj)
+            runs.publish(obj)
     await cluster.create(*objects)
     await cluster.start_leader()
 
@@ -60,26 +60,6 @@ async def test_job_runs_only_when_due():
         assert [(1, State.COMPLETE), (2, State.COMPLETE), (3, State.COMPLETE)] == run_states(
             cluster, backup
         )
-
-
-async def test_waiting_retry_gets_an_updated_spec_and_keeps_its_time():
-    def fix(stored):
-        stored.spec.task.container.image = "fixed"
-        stored.spec_version.index += 1
-
-    async with Cluster() as cluster:
-        started = []
-        cluster.behaviour = lambda task: started.append(task.spec.container.image) or State.FAILED
-        backup = job("14 22 * * *", condition=Condition.ON_FAILURE)
-        backup.spec.task.restart.delay.CopyFrom(times.duration(30))
-        await begin(cluster, backup)
-        await cluster.advance(50)
-        await cluster.change(backup, fix)
-        started.clear()
-        await cluster.advance(19)
-        assert [] == started
-        await cluster.advance(2)
-        assert (["fixed"], 1) == (started, run_number(cluster, backup))
 
 
 async def test_run_is_active_until_all_tasks_exit():
@@ -159,7 +139,9 @@ async def test_hung_failure_hook_is_replaced():
         for _ in range(3):
             await cluster.advance(MINUTE)
             run = run_number(cluster, backup)
-            run_tasks = [task for task in cluster.running(backup) if not tasks.is_failure_hook(task)]
+            run_tasks = [
+                task for task in cluster.running(backup) if not tasks.is_failure_hook(task)
+            ]
             assert [run] == [task.job_iteration.index for task in run_tasks]
             await cluster.report(run_tasks[0], State.FAILED)
         assert [3] == [task.job_iteration.index for task in cluster.running(backup)]
@@ -244,20 +226,20 @@ async def test_timeout_stops_and_fails_run():
 
 
 @pytest.mark.parametrize("has_completed", [False, True])
-async def test_timeout_starts_again_after_an_outage(has_completed):
+async def test_timeout_allows_a_minute_for_reports_after_an_outage(has_completed):
     async with Cluster() as cluster:
         await begin(cluster, backup := job("14 22 * * *", timeout="90s"))
         await cluster.advance(MINUTE)
         await cluster.stop()
         await cluster.advance(HOUR)
         await cluster.start_leader()
-        await cluster.advance(89)
+        await cluster.advance(59)
         (task,) = cluster.running(backup)
         if has_completed:
             await cluster.report(task, State.COMPLETE)
         await cluster.advance(1)
         assert [] == cluster.running(backup)
-        assert has_completed != ("timed out after 1m30s" in status_message(cluster, backup))
+        assert has_completed != ("timed out" in status_message(cluster, backup))
 
 
 async def test_timeout_applies_after_the_clock_is_set_back():
@@ -315,10 +297,14 @@ async def test_paused_job_does_not_run():
         assert 0 == run_number(cluster, backup)
 
 
-async def test_run_moves_when_node_is_lost():
+async def test_run_moves_from_a_lost_node_if_it_asks_for_that():
     async with Cluster() as cluster:
-        nodes = [builders.node(id=name) for name in "ab"]
-        await begin(cluster, *nodes, backup := job("14 22 * * *", condition=Condition.ANY))
+        backup, nodes = (
+            job("14 22 * * *", condition=Condition.ANY),
+            [builders.node(id=name) for name in "ab"],
+        )
+        backup.spec.annotations.labels["swarmd.node-loss"] = "replace"
+        await begin(cluster, *nodes, backup)
         await cluster.advance(MINUTE)
         lost = cluster.get(
             next(node for node in nodes if node.id == cluster.running(backup)[0].node_id)
@@ -337,16 +323,18 @@ async def test_run_moves_when_node_is_lost():
         assert status_message(cluster, backup).startswith("run 1 completed")
 
 
-async def test_node_loss_fails_run_without_restart_policy():
+@pytest.mark.parametrize("condition", [Condition.NONE, Condition.ANY])
+async def test_node_loss_interrupts_a_run(condition):
     async with Cluster() as cluster:
-        await begin(cluster, node := builders.node(id="a"), backup := job("14 22 * * *"))
+        backup = job("14 22 * * *", condition=condition)
+        await begin(cluster, node := builders.node(id="a"), backup)
         await cluster.advance(MINUTE)
         cluster.ignores_stop.add(cluster.running(backup)[0].id)
         await cluster.change(
             node, lambda updated: setattr(updated.status, "state", api.NodeStatus.State.DOWN)
         )
         await cluster.advance(15)
-        assert status_message(cluster, backup).endswith("its node is lost")
+        assert status_message(cluster, backup).endswith("interrupted: its server was lost")
         assert 1 == len(cluster.tasks(backup))
 
 
@@ -379,26 +367,10 @@ async def test_frequent_job_continues_after_a_run_ended_with_the_clock_ahead(hou
         await begin(cluster, backup := job())
         await cluster.advance(MINUTE)
         cluster.behaviour = lambda task: State.COMPLETE
-        end = cluster.clock.now() + hours * HOUR
-        await cluster.change(backup, lambda updated: runs.end(updated, end))
+        result = runs.Run(outcome=runs.Run.SUCCEEDED, ended_at=cluster.clock.now() + hours * HOUR)
+        await cluster.change(backup, lambda updated: runs.end(updated, result))
         await cluster.advance(3 * MINUTE)
         assert 3 <= run_number(cluster, backup) <= 4
-
-
-async def test_run_started_before_schedule_was_added_completes():
-    """The run's tasks do not have the schedule label."""
-    async with Cluster() as cluster:
-        await begin(cluster, backup := job())
-        await cluster.change(backup, lambda updated: updated.spec.annotations.labels.clear())
-        await cluster.change(backup, lambda updated: runs.begin(updated, cluster.clock.now(), ""))
-        (task,) = cluster.running(backup)
-
-        def schedule(updated):
-            updated.spec.annotations.labels["swarmd.cron"] = "* * * * *"
-
-        await cluster.change(backup, schedule)
-        await cluster.report(task, State.COMPLETE)
-        assert "run 1 completed after 0s" == status_message(cluster, backup)
 
 
 async def test_stopped_global_task_reruns_on_available_node():

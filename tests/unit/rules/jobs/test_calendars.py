@@ -1,7 +1,7 @@
 """Cron expressions, time zones and daylight saving changes."""
 
 from datetime import UTC, datetime
-from itertools import pairwise
+from itertools import pairwise, product
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -112,3 +112,40 @@ def test_invalid_expression_is_rejected(text, reason):
 def test_impossible_date_has_no_next_run():
     # The last Monday of a month is never its 20th.
     assert calendars.read("0 0 */20 * 1L")(timestamp("2026-05-01")) is None
+
+
+CHANGES = [
+    ("Europe/Berlin", "2027-03-28"),
+    ("Europe/Berlin", "2027-10-31"),
+    ("America/Santiago", "2027-09-05"),  # at midnight
+    ("America/Santiago", "2027-04-03"),
+    ("Australia/Lord_Howe", "2027-10-03"),  # by half an hour
+    ("Australia/Lord_Howe", "2027-04-04"),
+]
+
+
+@pytest.mark.parametrize(("name", "day"), CHANGES)
+@pytest.mark.parametrize("seconds", ["", "0", "45", "10,40", "*/30"])
+def test_fixed_time_runs_once_on_the_day_of_a_change(name, day, seconds):
+    zone = ZoneInfo(name)
+    for hour, minute in product((0, 1, 2, 3, 23), (0, 15, 45, 59)):
+        text, start = f"CRON_TZ={name} {seconds} {minute} {hour} * * *", timestamp(day, zone) - 1
+        next_after, runs = calendars.read(text), []
+        while datetime.fromtimestamp(start := next_after(start), zone).date().isoformat() == day:
+            runs.append(start)
+        assert (2 if seconds in ("10,40", "*/30") else 1) == len(runs), text
+
+
+def test_seconds_keep_their_place_in_a_time_that_is_skipped_or_repeated():
+    berlin = ZoneInfo("Europe/Berlin")
+    assert ["2027-03-28 03:00:20+0200"] == next_runs("20 30 2 * * *", "2027-03-28", 1, berlin)
+    assert ["2027-10-31 02:30:20+0200", "2027-11-01 02:30:20+0100"] == next_runs(
+        "20 30 2 * * *", "2027-10-31", 2, berlin
+    )
+
+
+@pytest.mark.parametrize("day", ["2027-03-28", "2027-10-31"])
+def test_interval_of_seconds_continues_across_a_change(day):
+    next_after = calendars.read("CRON_TZ=Europe/Berlin */20 * * * * *")
+    start = timestamp(f"{day} 00:00")
+    assert all(now + 20 == next_after(now) for now in range(int(start), int(start) + 7200, 20))

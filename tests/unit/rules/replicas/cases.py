@@ -12,7 +12,7 @@ from swarmd.rules.replicas import sources
 from swarmd.rules.replicas.slots import Facts
 from swarmd.rules.replicas.summary import Summary
 from swarmd.rules.supervisor_programs import LABEL, Identity
-from tests.support.objects import builders
+from tests.support.objects import builders, job_runs
 
 NOW = 1_700_000_000
 S, Update = api.TaskState, api.UpdateStatus
@@ -22,7 +22,6 @@ PRIVATE = "listens only on ::1, which published port 80 cannot reach: make the p
 NOT_YET = "not listening on port 80 yet"
 CLOSED = "not listening on port 80, although its process is running"
 FULL = "temporary directory /tmp is full: delete files, or bind a directory there"
-REPLACES = "by its schedule, replacing the previous run"
 LOST_PORT = f"{PRIVATE}, as its predecessor did"
 UNOPENED = "started; its published port does not forward yet"
 STACK_STOPPED = "its stack is stopped: run `swarmd start supervisor`"
@@ -81,14 +80,37 @@ def web(replicas=1, restart=None, options=None, update=None, ports=()):
 def job(completions=1, **fields):
     service = web(**fields)
     service.spec.replicated_job.total_completions = completions
+    service.spec.replicated_job.max_concurrent = completions
     return service
 
 
-def scheduled(began_ago, failure=None, cause=runs.BY_SCHEDULE):
+def ended(outcome):
+    service = job(restart=NEVER)
+    runs.edit(service).entries[0].started_at = NOW - 9
+    job_runs.end(service, NOW, outcome)
+    return service
+
+
+def global_job(outcome=None):
+    service = web()
+    service.spec.global_job.SetInParent()
+    if outcome:
+        job_runs.end(service, NOW, outcome)
+    return service
+
+
+def unscheduled():
+    service = scheduled(9, runs.Run.SUCCEEDED)
+    del service.spec.annotations.labels[labels.CRON]
+    return service
+
+
+def scheduled(began_ago, outcome=None, earlier=()):
     service = job(options={labels.CRON: "@every 1h"})
-    runs.begin(service, NOW - began_ago, cause)
-    if failure is not None:
-        runs.end(service, NOW, failure)
+    for result in (*earlier, outcome):
+        job_runs.begin(service, NOW - began_ago)
+        if result is not None:
+            job_runs.end(service, NOW, result)
     return service
 
 
@@ -200,8 +222,8 @@ CASES = {
         web(restart=HOURLY), [*clean_exits(7200, 3600, 1), held(3)], "scheduled: restart 3"
     ),
     "job is complete": well(job(), [Run(S.COMPLETE)], "complete"),
-    "job has nothing to do": well(job(0), [], "complete"),
-    "between runs": well(scheduled(9, ""), [Run(S.COMPLETE)], "scheduled"),
+    "job has nothing to do": well(job(0), [], f"stopped: {runs.DISABLED}"),
+    "between runs": well(scheduled(9, runs.Run.SUCCEEDED), [Run(S.COMPLETE)], "scheduled"),
     "run misses one time": well(scheduled(3700), [up(3700)]),
     "stopped": well(stopped(), [], "stopped: run `swarmd start web`"),
     "its stack is stopped": well(
@@ -247,15 +269,38 @@ CASES = {
         "failed",
     ),
     "job has failed": Case(
-        job(restart=NEVER), exits(-9), f"failed: {EXIT}", "failed", "job.failed"
+        ended(runs.Run.FAILED), exits(-9), f"failed: {EXIT}", "failed", "job.failed"
+    ),
+    "job was interrupted": Case(
+        ended(runs.Run.INTERRUPTED),
+        [Run(S.FAILED, S.SHUTDOWN, LOST, marks={"runs-once": "true"})],
+        "failed: its run was interrupted after 9s",
+        "failed",
+        "job.failed",
+    ),
+    "migration was interrupted": Case(
+        web(restart=NEVER),
+        [Run(S.FAILED, S.SHUTDOWN, LOST, marks={"runs-once": "true"})],
+        "failed: interrupted: its supervisord went down",
+        "failed",
+        "service.failed",
+    ),
+    "no node for a global job": Case(global_job(), [], "pending: no suitable node", "converged"),
+    "nodes of a global job are gone": well(global_job(runs.Run.SUCCEEDED), [], "complete"),
+    "schedule was removed": well(
+        unscheduled(), [], "stopped: its schedule was removed; `swarmd restart web` runs it"
     ),
     "run has failed": Case(
-        scheduled(9, EXIT), exits(0), "failed: run 1 failed after 9s", "converged", "job.failed"
+        scheduled(9, runs.Run.FAILED),
+        exits(0),
+        "failed: run 1 failed after 9s",
+        "converged",
+        "job.failed",
     ),
     "run follows a failure": Case(
-        scheduled(9, cause=f"{runs.BY_SCHEDULE}, after a failed run"),
+        scheduled(9, earlier=[runs.Run.FAILED]),
         [up(9)],
-        "failed: its last finished run failed, and run 1 is active",
+        "failed: its last finished run failed, and run 2 is active",
         "converged",
         alert="",  # the failure has had its own
     ),
@@ -271,9 +316,9 @@ CASES = {
         "overdue: scheduled runs are missed because run 1 cannot start: pinned to b",
         "converged",
     ),
-    "one run was replaced": well(scheduled(9, cause=REPLACES), [up(9)]),
+    "one run was replaced": well(scheduled(9, earlier=[runs.Run.REPLACED]), [up(9)]),
     "runs are replaced": Case(
-        scheduled(9, cause=f"{REPLACES} again"),
+        scheduled(9, earlier=[runs.Run.REPLACED] * 2),
         [up(9)],
         "overdue: its last two runs were replaced",
         "converged",

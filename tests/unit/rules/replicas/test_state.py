@@ -101,7 +101,7 @@ def summarize(service, history, **fields):
         (web(0, options={labels.CRONJOB: "true"}), [], "scheduled"),
         (job(3), [up()], "running"),
         (job(2, restart=NEVER), [*exits(9, slot=0), up()], "failed: web: "),
-        (scheduled(9, ""), [up()], "scheduled"),
+        (scheduled(9, api.Service.Run.SUCCEEDED), [up()], "scheduled"),
         (job(3), [Run(S.COMPLETE)], "starting"),
         (job(update=Update.ROLLBACK_STARTED), [up()], "running"),
         (scheduled(9), [Run(S.STARTING)], "starting"),

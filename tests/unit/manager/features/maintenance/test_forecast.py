@@ -79,7 +79,8 @@ async def test_invalid_requests_are_rejected(plane):
     [
         ("drained_node_ids", {}, "STOP", "it runs until it completes"),
         ("lost_node_ids", {"swarmd.node-loss": "never"}, "UNAVAILABLE", "kept on a (down)"),
-        ("lost_node_ids", {}, "MOVE", ""),
+        ("lost_node_ids", {"swarmd.node-loss": "replace"}, "MOVE", ""),
+        ("lost_node_ids", {}, "UNAVAILABLE", ""),
     ],
 )
 async def test_plan_matches_what_happens_to_a_job(plane, field, labels, action, reason):
@@ -95,4 +96,5 @@ async def test_plan_matches_what_happens_to_a_job(plane, field, labels, action, 
     )
     await plane.wait(30)
     live = [task for task in plane.store.view().tasks.find() if tasks.is_wanted_job(task)]
-    assert [change.to_node_id or "a"] == [task.node_id for task in live]
+    is_interrupted = field == "lost_node_ids" and not labels
+    assert ([] if is_interrupted else [change.to_node_id or "a"]) == [task.node_id for task in live]

@@ -14,12 +14,12 @@ from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.api.task_labels import TaskLabel
 from swarmd.rules import labels
-from swarmd.rules.jobs import runs
+from swarmd.rules.jobs.runs import Run
 from swarmd.rules.lifecycle import stopping
 from swarmd.rules.releases import canaries
 from swarmd.rules.scheduling import node_problems
 from swarmd.rules.scheduling.node_problems import ProblemKind
-from tests.support.objects import builders
+from tests.support.objects import builders, job_runs
 from tests.support.objects.store_helpers import add, edit
 from tests.unit.manager.reports.alerts.cluster import Cluster, new_node, new_service
 from workers.manager.reports.alerts import delivery, grouping, targets
@@ -83,16 +83,23 @@ async def test_tasks_lost_with_their_engine_are_not_failures(cluster):
 
 async def new_job(cluster: Cluster) -> api.Service:
     job = builders.service("backup", labels={labels.CRON: "@hourly"})
-    job.spec.replicated_job.total_completions = 1
+    job.spec.replicated_job.total_completions = job.spec.replicated_job.max_concurrent = 1
     await add(cluster.store, job)
     return job
 
 
 async def test_failed_runs_are_grouped_even_if_the_next_run_starts_at_once(cluster):
     job = await new_job(cluster)
+
+    def begin(stored):
+        job_runs.begin(stored, cluster.clock.now())
+
+    await edit(cluster.store, job, begin)
     for _ in range(4):
-        await edit(cluster.store, job, lambda job: runs.end(job, 0, "exit code 1"))
-        await edit(cluster.store, job, lambda job: runs.begin(job, 0, runs.BY_SCHEDULE))
+        await edit(
+            cluster.store, job, lambda job: job_runs.end(job, cluster.clock.now(), Run.FAILED)
+        )
+        await edit(cluster.store, job, begin)
         await cluster.run_for(60)
     assert [alert["count"] for alert in cluster.sent] == [1]
     await cluster.elect()
@@ -100,7 +107,7 @@ async def test_failed_runs_are_grouped_even_if_the_next_run_starts_at_once(clust
     assert [alert["count"] for alert in cluster.sent] == [1, 3]
     assert (
         cluster.sent[1]["text"]
-        == "job backup run 3 failed after 0s: exit code 1; see `swarmctl logs backup` (3 times)"
+        == "job backup run 4 failed after 1m: exit code 1; see `swarmctl logs backup` (3 times)"
     )
 
 
@@ -259,7 +266,9 @@ async def test_stopping_resolves_a_crash_loop_and_does_not_fail_a_job(cluster):
     service, job = await new_service(cluster), await new_job(cluster)
     await cluster.crash(service, 3, uptime=1)
     await edit(cluster.store, service, lambda new: new.spec.CopyFrom(stopping.stopped(new.spec)))
-    await edit(cluster.store, job, lambda job: runs.end(job, 0, runs.STOPPED))
+    await edit(
+        cluster.store, job, lambda job: job_runs.end(job, cluster.clock.now(), Run.CANCELLED)
+    )
     await cluster.run_for(10)
     assert cluster.events == ["service.exited", "service.crash-loop", "service.stopped"]
 
@@ -285,7 +294,7 @@ async def test_command_receives_json_whatever_the_format_of_the_webhook(cluster,
 async def test_alertmanager_is_reminded_of_a_problem_until_it_ends(cluster):
     node, job = await new_node(cluster), await new_job(cluster)
     await cluster.set_state(node, NodeState.DOWN)
-    await edit(cluster.store, job, lambda job: runs.end(job, 0, "exit code 1"))
+    await edit(cluster.store, job, lambda job: job_runs.end(job, cluster.clock.now(), Run.FAILED))
     await cluster.run_for(1)
     cluster.sent.clear()
     await cluster.configure(alert_format="alertmanager")
@@ -422,9 +431,7 @@ async def test_waiting_replica_is_reported_after_a_delay_and_recovers(cluster, a
 
 async def test_run_that_hangs_is_reported_until_a_run_succeeds(cluster):
     job = await new_job(cluster)
-    await edit(
-        cluster.store, job, lambda job: runs.begin(job, cluster.clock.now(), runs.BY_SCHEDULE)
-    )
+    await edit(cluster.store, job, lambda job: job_runs.begin(job, cluster.clock.now()))
     task = builders.task(job, state=State.RUNNING, desired_state=State.COMPLETE)
     task.job_iteration.index = 1
     await add(cluster.store, task)
@@ -432,7 +439,7 @@ async def test_run_that_hangs_is_reported_until_a_run_succeeds(cluster):
     assert cluster.events == []
     await cluster.run_for(7200)
     assert "backup is overdue: " in cluster.sent[0]["text"]
-    await edit(cluster.store, job, lambda job: runs.end(job, cluster.clock.now()))
+    await edit(cluster.store, job, lambda job: job_runs.end(job, cluster.clock.now()))
     await cluster.run_for(5)
     assert cluster.events == ["service.down", "service.recovered"]
 

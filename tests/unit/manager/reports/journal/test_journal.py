@@ -82,7 +82,7 @@ async def test_scheduled_run_records_start_and_end():
         cluster.behaviour = lambda task: State.COMPLETE
         await cluster.advance(60)
         lines = await cluster.read_journal(service_id=nightly.id)
-        assert ["run: 1 began by its schedule", "run: 1 completed after 0s"] == [
+        assert ["run: 1 started on schedule", "run: 1 completed after 0s"] == [
             line for line in lines if line.startswith("run: ")
         ]
 

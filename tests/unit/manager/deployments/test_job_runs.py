@@ -1,0 +1,296 @@
+"""A job runs only for a recorded cause, and only once."""
+
+import pytest
+
+from swarmd import api
+from swarmd.api import tasks
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.errors import FailedPreconditionError
+from swarmd.rules import labels
+from swarmd.rules.jobs import runs
+from swarmd.rules.jobs.runs import Run
+from swarmd.rules.lifecycle import switching
+from swarmd.rules.replicas.summary import Summary
+from tests.unit.manager.common.history.releases import version_of
+from tests.unit.manager.control_plane import Condition, State
+from tests.unit.manager.deployments.stacks import member, migration, release
+from workers.manager.common.facts import facts_of
+
+
+@pytest.fixture
+def ledger(plane):
+    """The name and version of each job or migration that a node has started."""
+    entries, seen, behave = [], set(), plane.behaviour
+
+    def record(task):
+        name = task.service_annotations.name
+        if name != "web" and task.id not in seen:
+            seen.add(task.id)
+            entries.append((name, version_of(task.spec)))
+        return behave(task)
+
+    plane.behaviour = record
+    return entries
+
+
+def job(version=1, schedule="", **options):
+    spec = migration(version)
+    spec.annotations.name = "bill"
+    spec.annotations.labels.update({labels.CRON: schedule} if schedule else {})
+    for name, value in options.items():
+        spec.annotations.labels[f"{labels.CRON}.{name}"] = value
+    return spec
+
+
+def history(plane, name="bill"):
+    return [
+        f"{Run.Cause.Name(run.cause)} {Run.Outcome.Name(run.outcome)}".lower()
+        for run in plane.service(name).runs.entries
+    ]
+
+
+def status(plane, name="bill"):
+    summary = Summary(facts_of(plane.store.view(), plane.service(name), plane.clock.now()))
+    return f"{summary.state.value}: {summary.reason}"
+
+
+async def succeed(plane, *specs, **fields):
+    deployment = await plane.run(*specs, **fields)
+    assert Deployment.SUCCEEDED == deployment.state, deployment.cause
+    return deployment
+
+
+async def operate(plane, action, name="bill"):
+    return await plane.begin_operation(action, service_ids=[plane.service(name).id])
+
+
+async def reboot(plane):
+    await plane.shut_down("a")
+    await plane.start_leader()
+    await plane.connect("a")
+    await plane.wait(5)
+
+
+async def test_removed_schedule_leaves_the_job_idle(plane, ledger):
+    await succeed(plane, job(1, "@daily"))
+    (warning,) = (await succeed(plane, job(1))).warnings
+    assert "schedule_paused" in warning
+    await succeed(plane, job(2))
+    await succeed(plane, member("web", 1), prune=True)
+    await succeed(plane, action=Deployment.ROLLBACK)
+    await succeed(plane, job(3))
+    assert [] == ledger
+    assert status(plane).startswith("stopped: its schedule was removed")
+    await plane.finish(await operate(plane, Deployment.RESTART))
+    assert ([("bill", 3)], ["request succeeded"]) == (ledger, history(plane))
+
+
+async def test_job_without_its_schedule_runs_once_others_need_it(plane, ledger):
+    scheduled = migration(1)
+    scheduled.annotations.labels[labels.CRON] = "@daily"
+    await succeed(plane, scheduled)
+    for version in (1, 1, 2):
+        await succeed(plane, *release(version))
+    assert [("migrate", 1), ("migrate", 2)] == ledger
+
+
+async def test_forced_update_of_a_deployment_neither_starts_nor_ends_a_run(plane, ledger):
+    plane.slow.add(("bill", 1))
+    await succeed(plane, job(1, "@every 60s"))
+    await succeed(plane, switching.forced(plane.service("bill").spec))
+    assert [] == ledger
+    await plane.wait(60)
+    await succeed(plane, switching.forced(plane.service("bill").spec))
+    assert ([("bill", 1)], ["schedule active"]) == (ledger, history(plane))
+
+
+async def test_only_a_raised_counter_requests_a_run(plane, ledger):
+    await plane.apply(job(1, "@daily"))
+    await plane.apply(switching.forced(plane.service("bill").spec))
+    await plane.apply(job(2, "@daily"))  # as a client that does not keep the counter
+    assert ([("bill", 1)], ["request succeeded"]) == (ledger, history(plane))
+
+
+@pytest.mark.parametrize("kind", ["job", "service", "removed"])
+@pytest.mark.parametrize("is_automatic", [False, True])
+async def test_rollback_runs_no_job(plane, ledger, kind, is_automatic):
+    def specs(version):
+        first, web = release(version)
+        if kind == "service":
+            first.replicated.replicas = 1
+        return (
+            (member("web", 2),) if (kind, version) == ("removed", 2) else (first, web, job(version))
+        )
+
+    await succeed(plane, *specs(1))
+    if is_automatic:
+        plane.broken.add(("web", 2))
+    result = await plane.run(*specs(2), prune=True, rollback_on_failure=True)
+    if not is_automatic:
+        result = await succeed(plane, action=Deployment.ROLLBACK)
+    assert result.state in (Deployment.SUCCEEDED, Deployment.ROLLED_BACK)
+    assert (1, 1) == (ledger.count(("migrate", 1)), ledger.count(("bill", 1)))
+    assert ({1}, "complete: ") == (set(plane.versions()), status(plane))
+    assert "deployment skipped" == history(plane)[-1]
+
+
+async def test_rollback_does_not_retry_a_job_that_nothing_needs(plane, ledger):
+    await succeed(plane, job(), member("web", 1))
+    await succeed(plane, job(), member("web", 2))
+    plane.broken.add(("bill", 1))
+    await plane.finish(await operate(plane, Deployment.RESTART))
+    await succeed(plane, action=Deployment.ROLLBACK)
+    await succeed(plane, job(), member("web", 3))
+    assert ["deployment succeeded", "request failed"] == history(plane)
+    assert status(plane).startswith("failed")
+
+
+async def test_global_job_runs_on_a_node_that_joins_after_a_rollback(plane, ledger):
+    for version in (1, 2):
+        spec = job(version)
+        spec.global_job.SetInParent()
+        await succeed(plane, spec)
+    await succeed(plane, action=Deployment.ROLLBACK)
+    await plane.wait(5)
+    await plane.connect("b")
+    await plane.start_leader()
+    await plane.connect("a", "b")
+    assert [("bill", 1), ("bill", 2), ("bill", 1)] == ledger
+
+
+@pytest.mark.parametrize("is_job", [True, False])
+async def test_previous_release_boots_after_an_interrupted_migration(plane, ledger, is_job):
+    def specs(version):
+        first, web = release(version)
+        first.task.restart.condition = Condition.ON_FAILURE
+        if not is_job:
+            first.replicated.replicas = 1
+        return first, web
+
+    await succeed(plane, *specs(1))
+    plane.slow.add(("migrate", 2))
+    deployment = await plane.begin(*specs(2))
+    await reboot(plane)
+    assert Deployment.FAILED == (await plane.finish(deployment)).state
+    assert ([("migrate", 1), ("migrate", 2)], [1, 1]) == (ledger, plane.versions())
+    assert status(plane, "migrate").startswith("failed")
+    plane.slow.clear()
+    await succeed(plane, *specs(2))
+    assert [2, 2] == plane.versions()
+
+
+async def test_interrupted_run_starts_the_failure_command_and_is_a_problem(plane, ledger):
+    spec = job(1, "@every 60s", **{"on-failure": "notify"})
+    spec.task.restart.condition = Condition.ANY
+    plane.slow.add(("bill", 1))
+    await succeed(plane, spec)
+    await plane.wait(60)
+    await reboot(plane)
+    attempts = plane.tasks(plane.service("bill"))
+    assert [False, True] == [tasks.is_failure_hook(task) for task in attempts]
+    assert status(plane).startswith("failed: run 1 was interrupted")
+    assert "its server was shut down; check its effects" in status(plane)
+
+
+async def test_restart_runs_a_stopped_scheduled_job(plane, ledger):
+    await succeed(plane, job(1, "@daily"))
+    await plane.finish(await operate(plane, Deployment.STOP))
+    assert (
+        Deployment.SUCCEEDED == (await plane.finish(await operate(plane, Deployment.RESTART))).state
+    )
+    assert ([("bill", 1)], "scheduled: ") == (ledger, status(plane))
+
+
+async def test_cancelled_run_is_shown_and_fails_the_command_that_awaits_it(plane):
+    plane.slow.add(("bill", 1))
+    await succeed(plane, job(1, "@daily"))
+    restart = await operate(plane, Deployment.RESTART)
+    await plane.wait(5)
+    await plane.finish(await operate(plane, Deployment.STOP))
+    assert Deployment.FAILED == (await plane.finish(restart)).state
+    assert status(plane).startswith("stopped: run 1 was cancelled after 5s")
+    await plane.finish(await operate(plane, Deployment.START))
+    assert "scheduled: run 1 was cancelled after 5s" == status(plane)
+
+
+async def test_stop_and_start_do_not_hide_a_hung_job(plane):
+    plane.slow.add(("bill", 1))
+    await succeed(plane, job(1, "@every 60s"))
+    await plane.wait(190)
+    for action in (Deployment.STOP, Deployment.START):
+        await plane.finish(await operate(plane, action))
+    assert status(plane).startswith("failed: run 1 was cancelled")
+
+
+@pytest.mark.parametrize(("limit", "versions"), [(1, [1, 1]), (0, [1])])
+async def test_run_keeps_one_release(plane, ledger, limit, versions):
+    def spec(version):
+        result = job(version, "@every 60s")
+        result.task.restart.MergeFrom(
+            api.RestartPolicy(condition="ON_FAILURE", max_attempts=limit, delay={"seconds": 20})
+        )
+        return result
+
+    plane.broken.add(("bill", 1))
+    await succeed(plane, spec(1))
+    await plane.wait(60)
+    await succeed(plane, spec(2))
+    await plane.wait(65)
+    assert [*versions, 2] == [version for _, version in ledger]
+    first, second = plane.service("bill").runs.entries
+    assert (Run.FAILED, 1, len(versions)) == (first.outcome, first.revision, first.attempts)
+    assert (Run.SUCCEEDED, 2) == (second.outcome, second.revision)
+
+
+@pytest.mark.parametrize("schedule", ["", "@every 10s"])
+async def test_job_without_replicas_is_stopped(plane, schedule):
+    spec = job(1, schedule)
+    spec.replicated_job.total_completions = 0
+    await succeed(plane, spec)
+    await plane.wait(30)
+    assert ([], f"stopped: {runs.DISABLED}") == (history(plane), status(plane))
+    with pytest.raises(FailedPreconditionError, match="bill cannot run"):
+        await operate(plane, Deployment.RESTART)
+
+
+async def test_global_run_waits_for_its_first_node(plane, ledger):
+    spec = job(1, "@every 60s")
+    spec.global_job.SetInParent()
+    await succeed(plane, spec)
+    await plane.shut_down("a")
+    await plane.wait(65)
+    assert (["schedule active"], "pending: no suitable node") == (history(plane), status(plane))
+    await plane.connect("a")
+    assert ([("bill", 1)], ["schedule succeeded"]) == (ledger, history(plane))
+
+
+@pytest.mark.parametrize(
+    ("policy", "expected"),
+    [("run", ["schedule succeeded", "schedule missed"]), ("skip", ["schedule missed"])],
+)
+async def test_missed_times_are_recorded(plane, policy, expected):
+    await succeed(plane, job(1, "0 * * * *", missed=policy))
+    await plane.stop()
+    plane.clock.set(seconds=3 * 3600)
+    await plane.start_leader()
+    await plane.connect("a")
+    await plane.wait(5)
+    assert expected == history(plane)
+
+
+async def test_paused_times_are_recorded_and_the_record_is_bounded(plane):
+    await succeed(plane, job(1, "@every 5s", paused="true"))
+    await plane.wait(20)
+    assert "scheduled: its schedule is paused" == status(plane)
+    await succeed(plane, job(1, "@every 5s"))
+    assert "the schedule was paused" == plane.service("bill").runs.entries[0].reason
+    await plane.wait(150)
+    assert ["schedule succeeded"] * runs.MAX_ENTRIES == history(plane)
+
+
+async def test_added_schedule_lets_the_active_run_finish(plane, ledger):
+    plane.slow.add(("bill", 1))
+    await plane.apply(job())
+    await plane.apply(job(1, "@daily"))
+    await plane.report(*plane.running(plane.service("bill")), State.COMPLETE)
+    assert ([("bill", 1)], ["deployment succeeded"]) == (ledger, history(plane))
