@@ -55,7 +55,6 @@ services:
       schedule_timeout: 10m       # a run that hangs would block the later ones
     deploy:
       mode: replicated-job
-      restart_policy: {condition: none}         # after a failure, wait for the next run
 
 secrets:
   redis-password: {file: ./redis-password}

@@ -34,7 +34,6 @@ services:
     deploy: *job
     x-swarmd:
       artifact: ./app             # uploaded at each deployment
-      skip_on_rollback: true      # the older code does not know the newer schema
 
   web:
     <<: *client
