@@ -9,6 +9,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import tasks, times
 from swarmd.api.protos.revisions_pb2 import RevisionNote
+from swarmd.errors import FailedPreconditionError
 from swarmd.rules import labels
 from swarmd.rules.jobs import due_times, runs
 from swarmd.rules.jobs.runs import Run
@@ -33,11 +34,10 @@ def initialize(service: api.Service, now: float, *, is_restored: bool = False) -
 
 def carry_over(tx: WriteTx, service: api.Service, old: api.Service, now: float) -> None:
     """Give an updated job the record of `old`, and end its run unless that can continue."""
-    if runs.has_schedule(old) and not runs.has_schedule(service):  # 0.8.0 would run the job
-        kinds.check_readable("service.runs", tx.nodes.find(by.role(api.NodeRole.MANAGER)))
     before = api.Service()
     before.CopyFrom(old)
     service.runs.had_schedule = runs.edit(before).had_schedule
+    _check_change(tx, service, old)
     if result := runs.active(old) and _find_end(tx, service, old, now):
         runs.end(before, job_runs.complete(tx, old, result, now, is_late=False))
     if _timing(service) != _timing(old):
@@ -48,6 +48,18 @@ def carry_over(tx: WriteTx, service: api.Service, old: api.Service, now: float) 
         service.job_status.job_iteration.index += 1
         service.job_status.last_execution.CopyFrom(times.timestamp(now))
     runs.publish(service)
+
+
+def _check_change(tx: ReadTx, service: api.Service, old: api.Service) -> None:
+    if runs.has_schedule(old) and not runs.has_schedule(service):  # 0.8.0 would run the job
+        kinds.check_readable("service.runs", tx.nodes.find(by.role(api.NodeRole.MANAGER)))
+    runs_at_boot = any(options.of_service(item.spec).run_at_boot for item in (service, old))
+    if runs_at_boot and runs.is_scheduled(service):
+        name = service.spec.annotations.name
+        raise FailedPreconditionError(
+            f"{name} cannot change between a schedule and run_at_boot: give the job another name,"
+            f" or first run `swarmd rm {name}`"
+        )
 
 
 def _find_end(tx: ReadTx, service: api.Service, old: api.Service, now: float) -> Run | None:

@@ -294,3 +294,13 @@ async def test_added_schedule_lets_the_active_run_finish(plane, ledger):
     await plane.apply(job(1, "@daily"))
     await plane.report(*plane.running(plane.service("bill")), State.COMPLETE)
     assert ([("bill", 1)], ["deployment succeeded"]) == (ledger, history(plane))
+
+
+@pytest.mark.parametrize("order", [1, -1])
+async def test_job_cannot_change_between_a_schedule_and_boots(plane, order):
+    at_boot = job()
+    at_boot.annotations.labels["swarmd.run-at-boot"] = "true"
+    first, second = (job(1, "@daily"), at_boot)[::order]
+    await plane.apply(first)
+    with pytest.raises(FailedPreconditionError, match="give the job another name"):
+        await plane.apply(second)
