@@ -85,6 +85,11 @@ def is_assigned(task: api.Task) -> bool:
     return _ASSIGNED <= task.status.state <= _RUNNING
 
 
+def awaits_start(task: api.Task) -> bool:
+    """Return whether no node has been allowed to start the task yet."""
+    return task.desired_state == api.TaskState.READY or task.status.state < _ASSIGNED
+
+
 def is_stopped_replica(task: api.Task) -> bool:
     """Return whether the task keeps its replica stopped, because a user has requested that."""
     return TaskLabel.STOPPED.is_set(task) and not TaskLabel.SUPERSEDED.is_set(task)

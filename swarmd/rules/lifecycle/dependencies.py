@@ -11,7 +11,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import conditions, services, tasks
 from swarmd.api.task_labels import TaskLabel
-from swarmd.rules import supervisor_programs
+from swarmd.rules import defaults, supervisor_programs
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import stopping
 from swarmd.rules.settings import options
@@ -87,10 +87,18 @@ def is_skipped(service: api.Service) -> bool:
 
 def skips_rollbacks(service: api.Service, *earlier: api.ServiceSpec) -> bool:
     """Return whether a rollback leaves a job or migration out. Its spec may predate the option."""
-    values = {options.of_service(spec).skip_on_rollback for spec in (service.spec, *earlier)}
     if options.of_service(service.spec).run_at_boot:
         return False  # Only a task that has run on a node runs again at its boot.
+    if not (services.is_job(service) or stays_completed(service)):
+        return False
+    values = {options.of_service(spec).skip_on_rollback for spec in (service.spec, *earlier)}
     return True in values or not (False in values or runs.follows_docker(service))
+
+
+def stays_completed(service: api.Service) -> bool:
+    """Return whether a service that is not a job can be a migration."""
+    restarts = defaults.restart_condition(service.spec.task) == api.RestartPolicy.ANY
+    return services.is_replicated(service) and not restarts
 
 
 def _has_failed(task: api.Task) -> bool:

@@ -153,12 +153,7 @@ def _renew_waiting_run(tx: WriteTx, service: api.Service, old: api.Service) -> N
     if run is None or unfinished_updates.has_same_tasks(old.spec, service.spec):
         return
     own = job_runs.list_tasks(tx, service)
-    if all(map(_has_not_been_started, own)):
+    if all(tasks.awaits_start(task) or tasks.was_skipped(task) for task in own):
         run.revision = job_runs.current_revision(tx, service)
         for task in own:
             tx.tasks.delete(task.id)
-
-
-def _has_not_been_started(task: api.Task) -> bool:
-    is_assigned = task.status.state >= api.TaskState.ASSIGNED
-    return task.desired_state == api.TaskState.READY or not is_assigned or tasks.was_skipped(task)

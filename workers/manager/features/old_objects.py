@@ -17,6 +17,7 @@ from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
 from swarmd.rules.jobs import runs
 from swarmd.store import ReadTx, Store, WriteTx, by
+from workers.manager.common import slots
 from workers.manager.common.guard import Guard
 from workers.manager.common.placement import exclusive
 from workers.manager.reports.alerts.detection import default_severity
@@ -58,7 +59,8 @@ def _find_run_repairs(tx: ReadTx, guard: Guard) -> Iterator[Callable[[WriteTx], 
             yield partial(_record_runs, service_id=service.id)
         if guard.test(partial(exclusive.runs_once, tx), service):
             for task in filter(_may_be_repeated, tx.tasks.find(by.service(service.id))):
-                yield partial(_mark_once, task_id=task.id)
+                is_repeat = _is_repeat(task, slots.of(tx, service, task))
+                yield partial(_mark_once, task_id=task.id, is_repeat=is_repeat)
     for success in tx.successes.find():
         yield partial(_move_success, service_id=success.id)
 
@@ -101,13 +103,24 @@ def _move_success(tx: WriteTx, service_id: str) -> None:
 
 
 def _may_be_repeated(task: api.Task) -> bool:
-    is_open = not tasks.has_outcome(task) and task.desired_state < api.TaskState.REMOVE
+    is_open = tasks.is_wanted_job(task) and not tasks.has_outcome(task)
     return is_open and not TaskLabel.RUNS_ONCE.is_set(task)
 
 
-def _mark_once(tx: WriteTx, task_id: str) -> None:
+def _is_repeat(task: api.Task, slot: slots.Slot) -> bool:
+    """Return whether the task has yet to start in place of one that was interrupted."""
+    return tasks.awaits_start(task) and any(
+        tasks.was_interrupted(other)
+        and (other.job_iteration, other.spec) == (task.job_iteration, task.spec)
+        for other in slot
+    )
+
+
+def _mark_once(tx: WriteTx, task_id: str, *, is_repeat: bool) -> None:
     task = tx.tasks.copy(task_id)
     TaskLabel.RUNS_ONCE.write(task, True)
+    if is_repeat:
+        task.desired_state = api.TaskState.SHUTDOWN
     tx.tasks.update(task)
 
 

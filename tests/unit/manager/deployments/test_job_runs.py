@@ -304,3 +304,13 @@ async def test_job_cannot_change_between_a_schedule_and_boots(plane, order):
     await plane.apply(first)
     with pytest.raises(FailedPreconditionError, match="give the job another name"):
         await plane.apply(second)
+
+
+async def test_rollback_runs_an_awaited_service_that_always_restarts(plane, ledger):
+    for version in (1, 2):
+        loop, web = release(version)
+        loop.replicated.replicas, loop.task.restart.condition = 1, Condition.ANY
+        await plane.run(loop, web)
+    ledger.clear()
+    await plane.run(action=Deployment.ROLLBACK, revision=1)
+    assert ("migrate", 1) in ledger

@@ -5,7 +5,9 @@ import asyncio
 import pytest
 
 from swarmd import api
+from swarmd.api import tasks
 from swarmd.api.protos.alerts_pb2 import Alert, AlertDelivery, AlertTopic
+from swarmd.rules.jobs import outcomes
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.objects import builders, store_helpers
@@ -73,3 +75,15 @@ async def test_alert_gets_a_severity(store, event, resolved, severity, firing):
     stored = tx.alerts.get(topic.id)
     assert (severity, firing) == (stored.latest.severity, stored.firing_severity)
     assert severity == tx.deliveries.get("d").alert.severity
+
+
+async def test_interrupted_run_does_not_get_the_replacement_that_an_old_leader_created(store):
+    job = builders.service()
+    job.spec.replicated_job.total_completions = job.spec.replicated_job.max_concurrent = 1
+    old = builders.task(job, state=State.RUNNING, desired_state=State.SHUTDOWN, slot=0)
+    tasks.mark_stopped_by_shutdown(old.status, old.id)
+    new = builders.task(job, state=State.PENDING, desired_state=State.COMPLETE, slot=0)
+    tx = await repair(store, job, old, new)
+    assert State.SHUTDOWN == tx.tasks.get(new.id).desired_state
+    result = outcomes.find_result(job, tx.tasks.find(), tx.nodes.get)
+    assert (result.INTERRUPTED, outcomes.SHUT_DOWN) == (result.outcome, result.reason)

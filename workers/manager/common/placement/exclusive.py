@@ -50,11 +50,7 @@ def runs_once(tx: ReadTx, service: api.Service) -> bool:
 
 
 def _is_awaited_service(tx: ReadTx, service: api.Service) -> bool:
-    return (
-        services.is_replicated(service)
-        and defaults.restart_condition(service.spec.task) != api.RestartPolicy.ANY
-        and bool(awaiting(tx, service))
-    )
+    return dependencies.stays_completed(service) and bool(awaiting(tx, service))
 
 
 def mark(tx: ReadTx, task: api.Task) -> None:

@@ -251,17 +251,15 @@ def observe_status(service: api.Service) -> Iterator[Observation]:
 
 def job_failure(service: api.Service, reason: str) -> Observation:
     message = f"job {service.spec.annotations.name} {reason}"
-    run, occurrence = runs.last(service), str(services.job_iteration(service))
-    if run and run.cause == run.BOOT:
-        occurrence += f" {run.started_at}"
+    run = runs.last(service) or runs.Run()
+    occurrence = f"{run.number} {run.started_at}" if run.cause == run.BOOT else str(run.number)
     return observation(f"job/{service.id}", occurrence, about(service), "job.failed", message)
 
 
 def observe_run(service: api.Service, since: float) -> Iterator[Observation]:
     """Yield the failure of a job's newest finished run, unless it ended before `since`."""
     run = runs.last(service)
-    is_current = run is not None and run.number == services.job_iteration(service)
-    if run and is_current and run.outcome in runs.FAILURES and run.ended_at >= since:
+    if run and run.outcome in runs.FAILURES and run.ended_at >= since:
         text = f"run {run.number} {describe(run)}" if runs.is_scheduled(service) else describe(run)
         yield job_failure(service, text)
 

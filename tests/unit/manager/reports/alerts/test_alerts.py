@@ -14,6 +14,7 @@ from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.api.task_labels import TaskLabel
 from swarmd.rules import labels
+from swarmd.rules.jobs import runs
 from swarmd.rules.jobs.runs import Run
 from swarmd.rules.lifecycle import stopping
 from swarmd.rules.releases import canaries
@@ -462,3 +463,17 @@ async def test_delayed_crashes_are_not_reported_after_the_recovery(cluster):
     await cluster.crash(await new_service(cluster), 8, uptime=10)
     await cluster.run_for(1200)
     assert cluster.events == ["service.exited", "service.crash-loop", "service.recovered"]
+
+
+async def test_failed_run_is_reported_if_a_rollback_records_its_end(cluster):
+    def roll_back(stored):
+        job_runs.end(stored, cluster.clock.now(), Run.INTERRUPTED)
+        stored.job_status.job_iteration.index += 1
+        runs.publish(stored)
+
+    job = builders.service("migrate")
+    job.spec.replicated_job.total_completions = job.spec.replicated_job.max_concurrent = 1
+    await add(cluster.store, job)
+    await edit(cluster.store, job, roll_back)
+    await cluster.run_for(5)
+    assert cluster.events == ["job.failed"]
