@@ -7,6 +7,7 @@ runs exactly once on such days. An `@every` interval is measured from the previo
 import re
 from collections.abc import Callable
 from datetime import UTC, datetime, tzinfo
+from functools import lru_cache
 from typing import Final
 from zoneinfo import ZoneInfo
 
@@ -26,11 +27,14 @@ _NAMED: Final = {
     "@midnight": "0 0 * * *",
     "@hourly": "0 * * * *",
 }
+_CACHED_EXPRESSIONS: Final = 512
+_CACHED_TIMES: Final = 8
 _EVERY: Final = "@every"
 _ZONE: Final = re.compile(r"(?:CRON_)?TZ=(\S+)\s+(.*)", re.DOTALL)  # swarm-cronjob's syntax
 _FIELDS: Final = "second (optional), minute, hour, day of month, month and weekday"
 
 
+@lru_cache(_CACHED_EXPRESSIONS)
 def read(text: str, zone: tzinfo = UTC) -> NextAfter:
     """Parse a cron expression, or raise ValueError.
 
@@ -85,6 +89,7 @@ def _parse_fields(parts: list[str], zone: tzinfo) -> NextAfter:
     # CronSim follows Debian's rules for daylight saving time only without a field for seconds.
     fields = " ".join(parts[-5:])
 
+    @lru_cache(_CACHED_TIMES)  # Each check of a job asks about the same few times.
     def next_after(timestamp: float) -> float | None:
         minutes = CronSim(fields, datetime.fromtimestamp(timestamp - seconds[-1], zone))
         candidates = (minute.timestamp() + second for minute in minutes for second in seconds)

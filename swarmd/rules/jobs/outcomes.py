@@ -21,12 +21,13 @@ _COMPLETE: Final = api.TaskState.COMPLETE
 def of_run(service: api.Service, job_tasks: Iterable[api.Task]) -> list[api.Task]:
     """Return the tasks of the job's newest run."""
     iteration = services.job_iteration(service)
-    return [
-        task
-        for task in job_tasks
-        if task.job_iteration.index == iteration
-        and not (tasks.is_failure_hook(task) or TaskLabel.SUPERSEDED.is_set(task))
-    ]
+    return [task for task in job_tasks if belongs_to_run(task, iteration)]
+
+
+def belongs_to_run(task: api.Task, number: int) -> bool:
+    return task.job_iteration.index == number and not (
+        tasks.is_failure_hook(task) or TaskLabel.SUPERSEDED.is_set(task)
+    )
 
 
 def is_unfinished(task: api.Task) -> bool:

@@ -86,7 +86,7 @@ def is_recorded(service: api.Service) -> bool:
 
 def read(service: api.Service) -> Runs:
     """Return the record of a job's runs. Do not modify it."""
-    if not services.is_job(service) or is_recorded(service):
+    if is_recorded(service) or not services.is_job(service):
         return service.runs
     record = Runs()
     record.CopyFrom(service.runs)
@@ -207,7 +207,10 @@ def add_not_run(service: api.Service, entry: Run) -> None:
 
 
 def _last(record: Runs) -> Run | None:
-    return next((run for run in reversed(record.entries) if run.outcome not in NOT_RUN), None)
+    for run in reversed(record.entries):
+        if run.outcome not in NOT_RUN:
+            return run
+    return None
 
 
 def _is_active(run: Run | None) -> bool:

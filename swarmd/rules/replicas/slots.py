@@ -1,7 +1,7 @@
 """Group a service's tasks by replica."""
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -11,6 +11,7 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.api.protos.states_pb2 import ServiceRecord
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.jobs import outcomes
 from swarmd.rules.lifecycle import task_restarts
 
 _State: Final = api.TaskState
@@ -74,7 +75,8 @@ def group(facts: Facts) -> list[Slot]:
     """Return the replicas that the service needs, and that have a task."""
     service, grouped = facts.service, defaultdict[int | str, list[api.Task]](list)
     per_node = services.is_per_node(service)
-    for task in filter(counts, _of_current_run(facts)):
+    own = outcomes.of_run(service, facts.tasks) if services.is_job(service) else facts.tasks
+    for task in filter(counts, own):
         grouped[task.node_id if per_node else task.slot].append(task)
     live, ended = list[Slot](), list[Slot]()
     for key, history in grouped.items():
@@ -87,14 +89,6 @@ def group(facts: Facts) -> list[Slot]:
         ended.sort(key=lambda slot: -tasks.created(slot.task))
         del ended[max(0, service.spec.replicated.replicas - len(live)) :]
     return sorted(live + ended, key=lambda slot: slot.key)
-
-
-def _of_current_run(facts: Facts) -> Iterable[api.Task]:
-    if not services.is_job(facts.service):
-        return facts.tasks
-    iteration = services.job_iteration(facts.service)
-    current = (task for task in facts.tasks if task.job_iteration.index == iteration)
-    return (task for task in current if not tasks.is_failure_hook(task))
 
 
 def _is_active(task: api.Task, facts: Facts) -> bool:

@@ -13,6 +13,7 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.rules import defaults
 from swarmd.rules.display.runs import describe
 from swarmd.rules.jobs import runs
+from swarmd.rules.jobs.outcomes import belongs_to_run
 from swarmd.rules.lifecycle import breakers, dependencies, moves, stopping, task_restarts
 from swarmd.rules.program_names import name_of
 from swarmd.rules.releases import canaries, reports, verdicts
@@ -384,13 +385,9 @@ def _evaluate_run(tx: ReadTx, service: api.Service, awaited: int) -> Progress:
     if run.outcome == run.SUCCEEDED:
         return Progress(Verdict.CONVERGED, 1, 1, is_final=True)
     own = tx.tasks.find(by.service(service.id))
-    failed = [task for task in filter(failures.has_failed, own) if _is_attempt(task, run)]
+    failed = [task for task in filter(failures.has_failed, own) if belongs_to_run(task, run.number)]
     task, reason = max(failed, key=tasks.since, default=None), f"run {run.number} {describe(run)}"
     return Progress(Verdict.FAILED, 0, 1, reasons=(reason,), is_final=True, failed_task=task)
-
-
-def _is_attempt(task: api.Task, run: runs.Run) -> bool:
-    return task.job_iteration.index == run.number and not tasks.is_failure_hook(task)
 
 
 def _evaluate_stop(tx: ReadTx, service: api.Service, member: Deployment.Member) -> Status:

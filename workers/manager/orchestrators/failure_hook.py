@@ -12,7 +12,7 @@ from swarmd.api import nodes, services, tasks
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common import ids
 from swarmd.rules.display.runs import describe_last
-from swarmd.rules.jobs import runs
+from swarmd.rules.jobs import outcomes, runs
 from swarmd.rules.settings.options import OPTIONS
 from swarmd.store import WriteTx, by, get_cluster
 from workers.manager.orchestrators import new_task
@@ -41,9 +41,7 @@ def start(tx: WriteTx, service: api.Service, command: str, now: float, rng: Rand
 
 def _choose_node(tx: WriteTx, service: api.Service, service_tasks: Sequence[api.Task]) -> str:
     """Return the ID of the node for the hook, or "" to let the scheduler choose."""
-    run = services.job_iteration(service)
-    run_tasks = [task for task in service_tasks if task.job_iteration.index == run and task.node_id]
-    for task in sorted(run_tasks, key=tasks.since, reverse=True):
+    for task in sorted(outcomes.of_run(service, service_tasks), key=tasks.since, reverse=True):
         node = tx.nodes.get(task.node_id)
         if node is not None and nodes.can_take_tasks(node):
             return task.node_id

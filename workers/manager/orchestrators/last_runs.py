@@ -2,7 +2,7 @@
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.jobs import outcomes
 from swarmd.rules.lifecycle import stopping
 from swarmd.rules.settings import options
 from swarmd.store import ReadTx, by
@@ -27,12 +27,7 @@ def of_slot(tx: ReadTx, service: api.Service, slot: slots.Slot) -> api.Task | No
 
 
 def _of_job(service: api.Service, slot: slots.Slot) -> api.Task | None:
-    current = [
-        task
-        for task in slot
-        if task.job_iteration.index == services.job_iteration(service)
-        and not TaskLabel.SUPERSEDED.read(task)
-    ]
+    current = outcomes.of_run(service, slot)
     wanted = list(filter(tasks.is_wanted_job, current))
     if not current or not all(map(tasks.has_completed, wanted)):
         return None

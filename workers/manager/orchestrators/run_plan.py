@@ -10,7 +10,7 @@ leader. A run from before then may have ended unreported, so its nodes get time 
 from dataclasses import dataclass
 
 from swarmd import api
-from swarmd.api import services, tasks
+from swarmd.api import services
 from swarmd.rules.jobs import due_times, outcomes, runs
 from swarmd.rules.jobs.runs import Run
 from swarmd.rules.jobs.schedules import Overlap, Schedule
@@ -98,12 +98,10 @@ class RunPlan:
         tx, service = self.tx, self.service
         job_tasks = tx.tasks.find(by.service(service.id))
         iteration = services.job_iteration(service)
-        if any(  # A large job gets here after each completion, so avoid a pass over its tasks.
-            outcomes.is_unfinished(task)
-            and task.job_iteration.index == iteration
-            and not tasks.is_failure_hook(task)
-            for task in reversed(job_tasks)
-        ):
+        # A large job gets here after each completion, so avoid a pass over its tasks.
+        own = (task for task in reversed(job_tasks) if outcomes.belongs_to_run(task, iteration))
+        first = next(own, None)
+        if first is None or outcomes.is_unfinished(first) or any(map(outcomes.is_unfinished, own)):
             return None
         is_open = services.is_per_node(service) and runs.active(service)
         if is_open and job_plan.plan_global(tx, service, job_tasks).new_nodes:
