@@ -10,7 +10,7 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.rules import defaults, labels
 from swarmd.rules.display.runs import describe, describe_failure, describe_last
 from swarmd.rules.jobs import due_times, outcomes, runs
-from swarmd.rules.lifecycle import breakers, stopping, task_restarts
+from swarmd.rules.lifecycle import breakers, dependencies, stopping, task_restarts
 from swarmd.rules.releases import canaries, revisions
 from swarmd.rules.replicas import failures, releases, slots
 from swarmd.rules.replicas._proof import seconds_to_proof
@@ -185,6 +185,18 @@ def _describe_schedule(summary: Summary) -> str:
     return _describe_cancelled(summary)
 
 
+def _hides_interruption(summary: Summary) -> bool:
+    """Return whether a rollback has given a result to a job whose last run may be half done."""
+    if not dependencies.is_skipped(summary.service):
+        return False
+    if run := runs.last(summary.service):
+        return run.outcome == run.INTERRUPTED
+    last = max(
+        (task for task in summary.facts.tasks if task.node_id), key=tasks.created, default=None
+    )
+    return last is not None and task_restarts.is_cut_short(last)
+
+
 def _is_overdue(summary: Summary) -> bool:
     due = due_times.overdue_at(summary.service)
     return due is not None and due <= (summary.facts.now or 0.0)
@@ -294,6 +306,15 @@ RULES: Final[tuple[Rule, ...]] = (
         ),
         State.FAILED,
         lambda s: describe_failure(s.service),
+    ),
+    Rule(
+        "It is a job or migration that was interrupted and then rolled back",
+        _hides_interruption,
+        State.FAILED,
+        lambda s: (
+            "it was interrupted, and its release was rolled back; check its effects, and then"
+            f" deploy again or run `swarmd restart {s.name}`"
+        ),
     ),
     Rule("A replica has a problem", lambda s: s.worst and s.worst.state in PROBLEMS),
     Rule(

@@ -159,7 +159,10 @@ async def test_global_job_runs_on_a_node_that_joins_after_a_rollback(plane, ledg
 
 
 @pytest.mark.parametrize("is_job", [True, False])
-async def test_previous_release_boots_after_an_interrupted_migration(plane, ledger, is_job):
+@pytest.mark.parametrize("rolls_back", [True, False])
+async def test_previous_release_boots_after_an_interrupted_migration(
+    plane, ledger, is_job, rolls_back
+):
     def specs(version):
         first, web = release(version)
         first.task.restart.condition = Condition.ON_FAILURE
@@ -169,14 +172,16 @@ async def test_previous_release_boots_after_an_interrupted_migration(plane, ledg
 
     await succeed(plane, *specs(1))
     plane.slow.add(("migrate", 2))
-    deployment = await plane.begin(*specs(2))
+    deployment = await plane.begin(*specs(2), rollback_on_failure=rolls_back)
     await reboot(plane)
-    assert Deployment.FAILED == (await plane.finish(deployment)).state
+    assert (Deployment.ROLLED_BACK if rolls_back else Deployment.FAILED) == (
+        await plane.finish(deployment)
+    ).state
     assert ([("migrate", 1), ("migrate", 2)], [1, 1]) == (ledger, plane.versions())
     assert status(plane, "migrate").startswith("failed")
     plane.slow.clear()
     await succeed(plane, *specs(2))
-    assert [2, 2] == plane.versions()
+    assert ([2, 2], False) == (plane.versions(), status(plane, "migrate").startswith("failed"))
 
 
 async def test_interrupted_run_starts_the_failure_command_and_is_a_problem(plane, ledger):

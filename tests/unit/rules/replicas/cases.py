@@ -13,6 +13,7 @@ from swarmd.rules.replicas.slots import Facts
 from swarmd.rules.replicas.summary import Summary
 from swarmd.rules.supervisor_programs import LABEL, Identity
 from tests.support.objects import builders, job_runs
+from workers.manager.common.history import migrations
 
 NOW = 1_700_000_000
 S, Update = api.TaskState, api.UpdateStatus
@@ -88,6 +89,15 @@ def ended(outcome):
     service = job(restart=NEVER)
     runs.edit(service).entries[0].started_at = NOW - 9
     job_runs.end(service, NOW, outcome)
+    return service
+
+
+def rolled_back():
+    service = ended(runs.Run.INTERRUPTED)
+    service.job_status.job_iteration.index = 1
+    service.update_status.SetInParent()  # A node without a manager cannot know this state.
+    migrations.mark_restored(service)
+    runs.publish(service)
     return service
 
 
@@ -276,6 +286,13 @@ CASES = {
         [Run(S.FAILED, S.SHUTDOWN, LOST, marks={"runs-once": "true"})],
         "failed: its run was interrupted after 9s",
         "failed",
+        "job.failed",
+    ),
+    "interrupted job was rolled back": Case(
+        rolled_back(),
+        [Run(S.COMPLETE)],
+        "failed: it was interrupted, and its release was rolled back",
+        "converged",
         "job.failed",
     ),
     "migration was interrupted": Case(
