@@ -183,6 +183,7 @@ def _choose_mode(spec: api.ServiceSpec, flags: Mapping[str, Any], *, is_new: boo
     set_mode(spec, mode)
     if mode.endswith("job"):
         spec.ClearField("update")
+        spec.task.ClearField("restart")  # Its default is in `spec_defaults`.
 
 
 def _clear_lists(spec: api.ServiceSpec, flags: dict[str, Any]) -> None:

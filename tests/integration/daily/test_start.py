@@ -277,6 +277,17 @@ def test_repeated_flags_replace_their_lists(node, shell):
     assert {"a", "c", "swarmd.min-uptime"} < spec["Labels"].keys()
 
 
+def test_job_is_retried_only_on_request(node, shell):
+    ledger = node.root / "ledger"
+    command = f"-- sh -c 'echo >> {ledger}; exit 1'"
+    shell.run(f"start app --mode replicated-job --restart-max-delay 9s {command}", 1)
+    assert 1 == len(ledger.read_text())
+    shell.run(f"start app --restart-max-attempts 1 --restart-delay 0s {command}", 1)
+    assert 3 == len(ledger.read_text())
+    rows = re.findall(r"deployment +(\d) +(\d) +\w+ +failed: exit code 1", shell.run("explain app"))
+    assert [("1", "1"), ("2", "2")] == rows
+
+
 def test_schedule_implies_a_job(node, shell):
     assert "Next run" in shell.run("start app --schedule @yearly -- true")
     assert "~ args" in shell.run("start app -- echo ran")

@@ -10,7 +10,7 @@ from typing import Any, Final
 import click
 
 from swarmd import api
-from swarmd.api import images
+from swarmd.api import images, services
 from swarmd.ctl import release_links
 from swarmd.ctl.commands.service.flags.list_flags import (
     edit_map,
@@ -44,6 +44,7 @@ _SCALAR_FIELDS: Final = (
 )
 _SETTING_PREFIXES: Final = (PREFIX, "swarm.cronjob.", "com.docker.stack.")
 """Labels that hold settings. `--label` replaces all other labels, but keeps these."""
+_RETRY_FLAGS: Final = frozenset({"restart_delay", "restart_max_attempts", "restart_window"})
 _CONDITIONS: Final = {
     "none": _Condition.NONE,
     "failure": _Condition.ON_FAILURE,
@@ -353,8 +354,10 @@ def _merge_update_config(config: api.UpdateConfig, prefix: str, flags: Flags) ->
 
 def _merge_restart_policy(spec: api.ServiceSpec, flags: Flags) -> None:
     restart = spec.task.restart
-    if not spec.task.HasField("restart") and any(name.startswith("restart_") for name in flags):
+    if not spec.task.HasField("restart") and not _RETRY_FLAGS.isdisjoint(flags):
         restart.condition = _Condition.ANY  # no policy means ANY, but an empty one means NONE
+    if flags.get("restart_max_attempts") and services.is_job(api.Service(spec=spec)):
+        restart.condition = restart.condition or _Condition.ON_FAILURE  # A job's default is NONE.
     if "restart_condition" in flags:
         restart.condition = _CONDITIONS[flags["restart_condition"]]
     if "restart_delay" in flags:
