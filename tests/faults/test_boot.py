@@ -93,7 +93,8 @@ def test_task_that_waited_during_a_boot_starts_with_its_secret(tmp_path):
         (tmp_path / "key").write_text("hush")
         ctl(f"secret create key {tmp_path}/key")
         (tmp_path / "job").write_text(f"until test -e {tmp_path}/go; do sleep 0.1; done")
-        ctl(f"service create -d --name job --mode replicated-job host sh {tmp_path}/job")
+        flags = "--name job --mode replicated-job --node-loss replace"
+        ctl(f"service create -d {flags} host sh {tmp_path}/job")
         flags = "--name web --secret key --depends-on job=completed"
         web = ctl(f"service create -d {flags} host sleep 1d")
         wait(lambda: [api.TaskState.READY] == [t.status.state for t in node.tasks(web)], "its task")

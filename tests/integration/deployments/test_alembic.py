@@ -31,7 +31,7 @@ def release(directory, version, *, skips=False, upgrade="pass"):
     command = write_release(directory, version, f"{ALEMBIC} -c {scripts}/ini upgrade head")
     file = directory / f"{version}.json"
     stack = json.loads(file.read_text())
-    stack["services"]["migrate"]["x-swarmd"] = {"skip_on_rollback": skips}
+    stack["services"]["migrate"]["x-swarmd"] = {} if skips else {"skip_on_rollback": False}
     file.write_text(json.dumps(stack))
     return f"{command} shop"
 
@@ -46,7 +46,7 @@ def test_first_release_scales_and_starts_after_a_later_migration(tmp_path, case)
         else:
             ctl(node, release(tmp_path, 2, skips=case == "skipped"))
             result = ctl(node, "stack rollback shop")
-            assert (case == "repeated") == ("set skip_on_rollback" in result.stderr)
+            assert (case == "repeated") == ("the rollback ran it again" in result.stderr)
         ctl(node, "service scale shop_web=2")
         ctl(node, "service logs shop_migrate")
         ctl(node, "stack stop shop")
