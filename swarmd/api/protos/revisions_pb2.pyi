@@ -99,6 +99,7 @@ class Revision(_message.Message):
     CHANGES_FIELD_NUMBER: _builtins.int
     FAILED_FIELD_NUMBER: _builtins.int
     UPLOAD_DELETED_FIELD_NUMBER: _builtins.int
+    COMPLETED_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """SERVICE_ID-NUMBER"""
     service_id: _builtins.str
@@ -109,6 +110,8 @@ class Revision(_message.Message):
     """The upload was deleted to free disk space. Only the service's newest revision with that upload
     counts.
     """
+    completed: _builtins.bool
+    """Whether a job or migration had completed with this spec. Set when a change replaces it."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property
@@ -134,10 +137,11 @@ class Revision(_message.Message):
         changes: _abc.Iterable[_builtins.str] | None = ...,
         failed: _builtins.bool = ...,
         upload_deleted: _builtins.bool = ...,
+        completed: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["meta", b"meta", "note", b"note", "spec", b"spec", "spec_version", b"spec_version"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "failed", b"failed", "id", b"id", "meta", b"meta", "note", b"note", "number", b"number", "service_id", b"service_id", "spec", b"spec", "spec_version", b"spec_version", "upload_deleted", b"upload_deleted"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "completed", b"completed", "failed", b"failed", "id", b"id", "meta", b"meta", "note", b"note", "number", b"number", "service_id", b"service_id", "spec", b"spec", "spec_version", b"spec_version", "upload_deleted", b"upload_deleted"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.timeout(300), pytest.mark.skipif(not ALEMBIC, reason="
 ENVIRONMENT = ROOT / "docs/examples/web-app/app/migrations/env.py"
 
 
-def release(directory, version, *, skips=False, upgrade="pass"):
+def release(directory, version, *, skips=True, upgrade="pass"):
     scripts = directory / str(version)
     (scripts / "versions").mkdir(parents=True)
     shutil.copy(ENVIRONMENT, scripts)

@@ -162,8 +162,10 @@ def restore_stack(
             raise
         except SwarmError as error:
             raise FailedPreconditionError(f"cannot restore service {key}: {error}") from error
-    for service_id in sorted(response.created):
-        _restore_result(tx, tx.services.copy(service_id), history, revision, note)
+    for service_id, key in sorted(response.created.items()):
+        has_completed = members[key].completed or not stack_history.has_failed(revision)
+        service = tx.services.copy(service_id)
+        _restore_result(tx, service, history, note, has_completed=has_completed)
     return response
 
 
@@ -171,8 +173,9 @@ def _restore_result(
     tx: WriteTx,
     service: api.Service,
     history: StackHistory,
-    revision: StackRevision,
     note: RevisionNote,
+    *,
+    has_completed: bool,
 ) -> None:
     """Return a job or migration that had been removed as finished."""
     removed = history.removed.get(service.spec.annotations.name)
@@ -181,7 +184,7 @@ def _restore_result(
         runs.publish(service)
     elif not migrations.runs_once(tx, service):
         return
-    elif not stack_history.has_failed(revision):
+    elif has_completed:
         migrations.mark_restored(service)
     if services.is_job(service):
         job_changes.after_restore(tx, service, times.seconds(note.time))

@@ -48,7 +48,7 @@ def find_failed(tx: ReadTx, service: api.Service) -> list[api.Task]:
         if (
             TaskLabel.RESTART_FAILURES.read(task)
             if tasks.is_wanted(task)
-            else task.status.state in _FAILED
+            else task.status.state in _FAILED or task_restarts.is_cut_short(task)
         )
         and not is_dirty(service, task, tx.nodes.get(task.node_id))
         and not tasks.is_stopped_replica(task)

@@ -319,3 +319,24 @@ async def test_rollback_runs_an_awaited_service_that_always_restarts(plane, ledg
     ledger.clear()
     await plane.run(action=Deployment.ROLLBACK, revision=1)
     assert ("migrate", 1) in ledger
+
+
+async def test_removed_migration_of_a_failed_deployment_returns_as_finished(plane, ledger):
+    plane.broken.add(("web", 1))
+    assert Deployment.FAILED == (await plane.run(*release(1))).state
+    await succeed(plane, member("web", 2), prune=True)
+    plane.broken.clear()
+    await succeed(plane, action=Deployment.ROLLBACK, revision=1)
+    assert ([("migrate", 1)], {1}) == (ledger, set(plane.versions()))
+
+
+async def test_repeated_first_deployment_runs_its_interrupted_migration(plane, ledger):
+    first, web = release(1)
+    first.replicated.replicas = 1
+    plane.slow.add(("migrate", 1))
+    deployment = await plane.begin(first, web)
+    await reboot(plane)
+    assert Deployment.FAILED == (await plane.finish(deployment)).state
+    plane.slow.clear()
+    await succeed(plane, first, web)
+    assert [("migrate", 1)] * 2 == ledger

@@ -63,7 +63,7 @@ async def test_deployment_is_rolled_back_if_its_migration_loses_its_node(plane):
     await plane.disconnect("a")
     deployment = await plane.finish(deployment)
     assert Deployment.ROLLED_BACK == deployment.state
-    assert deployment.cause.endswith("its node was lost, and it will not be restarted")
+    assert "its run was interrupted" in deployment.cause
 
 
 @pytest.mark.parametrize("name", ["migrate", "web"])

@@ -177,7 +177,11 @@ def _has_completed_before(tx: ReadTx, old: api.Service, new: api.Service) -> boo
     last = new.migration.completed_revision
     completed, spec = {last, *_succeeded_numbers(tx, old)}, _without_secret_versions(new.spec)
     return any(
-        (revision.number in completed or (revision.number < last and not revision.failed))
+        (
+            revision.completed
+            or revision.number in completed
+            or (revision.number < last and not revision.failed)
+        )
         and revisions.is_same(_without_secret_versions(revision.spec), spec)
         for revision in service_history.read(tx, old)
     )

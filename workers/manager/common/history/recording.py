@@ -10,7 +10,8 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory, StackRevision
 from swarmd.rules import supervisor_programs
-from swarmd.rules.lifecycle import stopping
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import dependencies, stopping
 from swarmd.rules.releases import canaries, revisions
 from swarmd.store import ReadTx, WriteTx, by
 from swarmd.store.transaction import MAX_BYTES
@@ -182,11 +183,20 @@ def _store_current(
     if tx.revisions.get(current.id) is None:
         tx.revisions.create(current)
     is_undone = note.cause == RevisionNote.AUTOMATIC_ROLLBACK
-    if is_undone or verdict.is_bad(tx, service, times.seconds(note.time), successor):
+    failed = is_undone or verdict.is_bad(tx, service, times.seconds(note.time), successor)
+    completed = _has_completed(tx, service)
+    if failed or completed:
         history[-1] = tx.revisions.copy(current.id)
-        history[-1].failed = True
+        history[-1].MergeFrom(Revision(failed=failed, completed=completed))
         tx.revisions.update(history[-1])
     return history
+
+
+def _has_completed(tx: ReadTx, service: api.Service) -> bool:
+    if runs.is_scheduled(service) or stopping.is_off(service.spec):
+        return False
+    own = tx.tasks.find(by.service(service.id))
+    return dependencies.is_met(dependencies.Condition.COMPLETED, service, own)
 
 
 def _remember_rejected(
