@@ -25,6 +25,7 @@ BY_RESTORE: Final = (
     "lease * deleted",
     # A scheduled job skips the runs since the backup.
     "service yearly job_status.last_execution changed",
+    "service yearly runs.* set",
 )
 _BY_START: Final = (
     *_BY_ANY_WRITE,
@@ -57,7 +58,7 @@ _BY_START: Final = (
     # Years have passed: a job is due, and the pause, unsent alerts and a certificate have expired.
     "service yearly job_status.* changed",
     "service yearly update_status.*",
-    "success * at changed",
+    "service yearly runs.* changed",
     "pause * deleted",
     "alert * created",
     "alert * set",
@@ -72,9 +73,15 @@ _BY_START: Final = (
 # What a start adds to the data of the releases before each of these.
 _ADDED_IN: Final = {
     "0.2.0": ("network * created", "network * driver_state.* set", "network * ipam.* set"),
-    "0.3.0": ("service * endpoint.virtual_ips.*.native_addr set", "success * created"),
+    "0.3.0": ("service * endpoint.virtual_ips.*.native_addr set",),
     "0.5.0": ("data * created", "pin * replica set"),
     "0.6.0": ("data * format changed", "data * set"),
+    "0.9.0": (
+        "service yearly runs.* set",
+        "service blog_migrate runs.* set",
+        "success * deleted",
+        "task * annotations.labels.swarmd.runs-once set",
+    ),
 }
 
 

@@ -4,12 +4,16 @@ import contextlib
 import os
 import signal
 from collections.abc import Iterator
+from datetime import datetime
 from xmlrpc.client import ServerProxy
 
 import pytest
 from supervisor.xmlrpc import SupervisorTransport
 
+from swarmd import api
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.jobs import runs
+from swarmd.rules.jobs.runs import Run
 from tests.stored_data import differences, snapshots
 from tests.stored_data.differences import check_changes, name_of
 from tests.stored_data.server import Server, create_server, dump, run_swarmd, unpack
@@ -44,6 +48,7 @@ def test_state_directory_starts(server, version):
     server.run()
 
     check_programs(server, record, record.state)
+    check_jobs(server, record.state, is_due=True)
     objects = dump(server.state_dir)
     check_changes(record.state, objects, differences.by_start(version))
     description = objects["node"][server.id]["description"]
@@ -80,6 +85,7 @@ def test_backup_is_restored(server, version):
     server.run()
 
     check_programs(server, record, restored)
+    check_jobs(server, record.backup, is_due=False)
     # The digest of a working release covers its constraint, which now names the new node.
     changes = [*differences.by_start(version), "record * working_digest changed"]
     check_changes(restored, dump(server.state_dir), changes)
@@ -133,6 +139,43 @@ def check_programs(server: Server, record: Record, objects: Objects) -> None:
         client = Client(server.host, record.proxy_ca)
         response = client.wait(server.host.address, f"https://{DOMAIN}/code")
         assert (response.text, response.headers["X-Include"]) == ("code 2", "stored")
+
+
+def check_jobs(server: Server, recorded: Objects, *, is_due: bool) -> None:
+    """Check that each job's last run is in its record, and that only a due time adds a run."""
+    for key, stored in recorded["service"].items():
+        if "job_status" not in stored:
+            continue
+        has_schedule = name_of(stored) == "yearly"
+        count = 2 if has_schedule and is_due else 1
+        record = wait_for_runs(server, key, count)
+        old, *new = (run for run in record.entries if run.outcome not in runs.NOT_RUN)
+        assert (old.number, old.cause) == (1, Run.UNRECORDED)
+        assert old.started_at == approximately(stored["job_status"]["last_execution"])
+        assert len(new) == count - 1
+        assert all((run.cause, run.outcome) == (Run.SCHEDULE, Run.SUCCEEDED) for run in new)
+        assert sum(task.id not in recorded["task"] for task in server.tasks(key)) == len(new)
+        if has_schedule:
+            assert (old.outcome, record.is_failing) == (Run.SUCCEEDED, False)
+            assert old.ended_at == approximately(stored["update_status"]["completed_at"])
+            assert record.succeeded_at == [old, *new][-1].ended_at
+        else:  # The migration of the second release has failed.
+            assert (old.outcome, old.reason, record.is_failing) == (Run.FAILED, "exit code 1", True)
+
+
+def wait_for_runs(server: Server, service_id: str, count: int) -> runs.Runs:
+    """Return a job's stored record, as soon as it has this many finished runs."""
+
+    def read() -> runs.Runs:
+        return server.call("GetService", api.GetServiceRequest(service_id=service_id)).service.runs
+
+    unfinished = {Run.ACTIVE, *runs.NOT_RUN}
+    wait(lambda: sum(run.outcome not in unfinished for run in read().entries) >= count, "the runs")
+    return read()
+
+
+def approximately(text: str) -> object:
+    return pytest.approx(datetime.fromisoformat(text).timestamp(), abs=0.001)
 
 
 def check_rollback(server: Server, version: str) -> None:
