@@ -8,7 +8,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -39,6 +39,7 @@ class Daemon:
 
     home: Path
     environment: Mapping[str, str] = field(default_factory=dict)
+    program: Sequence[str] = (sys.executable, "-m", "swarmd")
     process: subprocess.Popen[bytes] | None = field(default=None, init=False)
 
     @property
@@ -52,7 +53,7 @@ class Daemon:
     def start(self) -> float:
         """Start the node, and return the seconds until it was ready."""
         start = time.monotonic()
-        command = [sys.executable, "-m", "swarmd", "run", "--state-dir", str(self.state_dir.root)]
+        command = [*self.program, "run", "--state-dir", str(self.state_dir.root)]
         command += ["--listen-control-api", str(self.socket)]
         command += ["--listen-remote-api", f"127.0.0.1:{free_port()}"]
         # These benchmarks need no overlay networks and must not change the host's devices.
@@ -92,7 +93,7 @@ class Daemon:
 
     def stop_tasks(self) -> None:
         """Stop all tasks with `swarmd stop --tasks`."""
-        command = [sys.executable, "-m", "swarmd", "stop", "--tasks"]
+        command = [*self.program, "stop", "--tasks"]
         command += ["--state-dir", str(self.state_dir.root)]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
