@@ -50,13 +50,12 @@ class _Version:
     def jobs(self) -> list[api.Service]:
         return list(self.call("ListServices", api.ListServicesRequest())[0].services)
 
-    def create_jobs(self, count: int, earlier_runs: int) -> None:
+    def create_jobs(self, count: int) -> None:
         specs = (self._spec(f"job{number}") for number in range(count))
         self.call("CreateService", *(api.CreateServiceRequest(spec=spec) for spec in specs))
-        for number in range(1, earlier_runs + 1):
-            self._update_jobs(api.ServiceSpec(task=api.TaskSpec(force_update=number)))
-            while not all(_has_finished(job, number) for job in self.jobs()):
-                time.sleep(0.5)
+
+    def request_runs(self, number: int) -> None:
+        self._update_jobs(api.ServiceSpec(task=api.TaskSpec(force_update=number)))
 
     def start_schedule(self) -> None:
         schedule = {labels.CRON: f"{self.second} * * * * *"}
@@ -104,8 +103,13 @@ def measure(commit: str, jobs: int, minutes: int, earlier_runs: int) -> Iterator
             node = stack.enter_context(daemon())
             node.program = [str(install_release(source, directory / str(second)) / "bin/swarmd")]
             node.start()
-            versions.append(version := _Version(name, node, second))
-            version.create_jobs(jobs, earlier_runs)
+            versions.append(_Version(name, node, second))
+            versions[-1].create_jobs(jobs)
+        for number in range(1, earlier_runs + 1):
+            for version in versions:
+                version.request_runs(number)
+            while not all(_has_finished(job, number) for v in versions for job in v.jobs()):
+                time.sleep(1)
         for version in versions:
             version.start_schedule()
         yield from _measure_minutes(versions, minutes)
