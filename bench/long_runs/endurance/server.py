@@ -8,11 +8,13 @@ Requires mmdebstrap. Set DIST to use a package that is already built.
 """
 
 import contextlib
+import json
 import shutil
 import statistics
 import tempfile
 import threading
 import time
+from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -192,7 +194,7 @@ def _process_name(command: list[str]) -> str:
 
 
 def _sample(server: SystemdSystem) -> Sample:
-    """Measure the kernel objects, the directories and the processes that run on demand."""
+    """Measure the kernel's and the store's objects, the directories and on-demand processes."""
     root, unit = _root(server), server.cgroup / _UNIT
     sample: Sample = {
         ("cgroups", ""): _read_counter(unit / "cgroup.stat", "nr_descendants"),
@@ -201,6 +203,10 @@ def _sample(server: SystemdSystem) -> Sample:
         ("network devices", ""): len(list((root / "sys/class/net").iterdir())),
         ("processes", ""): len(list(root.glob("proc/[0-9]*"))),
     }
+    rows = server.check("swarmd store dump --format=json 2>/dev/null").splitlines()
+    kinds = Counter(json.loads(row)["kind"] for row in rows)
+    sample["stored objects", ""] = len(rows)
+    sample |= {(f"stored objects: {kind}", ""): count for kind, count in kinds.items()}
     for name, process in _find_processes(server).items():
         if name not in _PERMANENT:
             with contextlib.suppress(psutil.NoSuchProcess):
