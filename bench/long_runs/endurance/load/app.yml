@@ -23,4 +23,4 @@ services:
       rollback_config: {order: start-first, monitor: 1s}
 
 secrets:
-  key: {file: /srv/$STACK/version}
+  key: {file: /srv/$STACK/key}

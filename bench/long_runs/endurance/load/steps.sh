@@ -15,7 +15,7 @@ install_swarmd() {
 # Deploy release $3 to stack $1 on port $2. The program's last command is $4, or a web server.
 deploy_release() {
   mkdir -p "/srv/$1"
-  echo "$3" >"/srv/$1/version"
+  echo "$3" | tee "/srv/$1/key" >"/srv/$1/version"
   head -c 200000 /dev/urandom >"/srv/$1/code"
   echo "echo $3 >>/run/events/releases; ${4:-exec busybox httpd -f -p \$PORT}" >"/srv/$1/serve"
   STACK=$1 PUBLISHED=$2 swarmd deploy --name "$1" /srv/load/app.yml
