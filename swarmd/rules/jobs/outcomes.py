@@ -13,7 +13,6 @@ from swarmd.rules.lifecycle import task_restarts
 
 FindNode = Callable[[str], api.Node | None]
 SHUT_DOWN: Final = "its server was shut down"
-_DRAINED: Final = "its server was drained"
 _MAX_ERROR_CHARS: Final = 200
 _COMPLETE: Final = api.TaskState.COMPLETE
 
@@ -45,10 +44,9 @@ def find_result(service: api.Service, own: Sequence[api.Task], find_node: FindNo
     if any(number not in slots for number in range(service.spec.replicated_job.total_completions)):
         return None
     incomplete = [slot for slot in slots.values() if all(t.status.state != _COMPLETE for t in slot)]
-    failure = next(filter(None, (_find_failure(slot, find_node) for slot in incomplete)), None)
-    if failure is None and len(incomplete) == len(slots):
-        return Run(outcome=Run.INTERRUPTED, reason=_DRAINED)
-    return failure or Run(outcome=Run.SUCCEEDED)
+    if services.is_per_node(service) and len(incomplete) < len(slots):
+        incomplete = [slot for slot in incomplete if not _was_drained(slot, find_node)]
+    return _describe_failure(incomplete[0]) if incomplete else Run(outcome=Run.SUCCEEDED)
 
 
 def count_attempts(own: Iterable[api.Task]) -> int:
@@ -68,7 +66,7 @@ def describe_interruption(task: api.Task) -> str:
     if TaskCondition.OUTCOME_UNKNOWN.holds(status) or TaskCondition.LEASE_EXPIRED.holds(status):
         return status.err
     is_stopped = status.state == api.TaskState.SHUTDOWN and not TaskLabel.NODE_LOST.read(task)
-    return _DRAINED if is_stopped else "its server was lost"
+    return "its server was drained" if is_stopped else "its server was lost"
 
 
 def _was_attempted(task: api.Task) -> bool:
@@ -86,16 +84,25 @@ def _is_stopping(task: api.Task, find_node: FindNode) -> bool:
     )
 
 
-def _find_failure(slot: Sequence[api.Task], find_node: FindNode) -> Run | None:
-    task = max(slot, key=lambda item: (tasks.created(item), tasks.since(item)))
-    if tasks.has_outcome(task) and not TaskCondition.OUTCOME_UNKNOWN.holds(task.status):
-        exit_code = task.status.container.exit_code
-        error = " ".join(conditions.split_output(task.status.err)[0].split())[:_MAX_ERROR_CHARS]
-        reason = f"exit code {exit_code}" if exit_code else error or "no reason given"
-        return Run(outcome=Run.FAILED, reason=reason)
-    cause = next(filter(tasks.was_interrupted, reversed(slot)), task)
+def _was_drained(slot: Sequence[api.Task], find_node: FindNode) -> bool:
+    """Return whether a drain has stopped a node's part, which is no failure in Docker either."""
+    task = _newest(slot)
     node = find_node(task.node_id)
-    is_drained = tasks.is_terminal(task) or (nodes.is_drained(node) and not nodes.is_down(node))
-    if is_drained and not (tasks.was_interrupted(cause) or task_restarts.is_cut_short(task)):
-        return None  # As in Docker, that is no failure.
-    return Run(outcome=Run.INTERRUPTED, reason=describe_interruption(cause))
+    is_stopped = tasks.is_terminal(task) or (nodes.is_drained(node) and not nodes.is_down(node))
+    has_result = tasks.has_outcome(task) or task_restarts.is_cut_short(task)
+    return is_stopped and not (has_result or any(map(tasks.was_interrupted, slot)))
+
+
+def _describe_failure(slot: Sequence[api.Task]) -> Run:
+    task = _newest(slot)
+    if not tasks.has_outcome(task) or TaskCondition.OUTCOME_UNKNOWN.holds(task.status):
+        cause = next(filter(tasks.was_interrupted, reversed(slot)), task)
+        return Run(outcome=Run.INTERRUPTED, reason=describe_interruption(cause))
+    exit_code = task.status.container.exit_code
+    error = " ".join(conditions.split_output(task.status.err)[0].split())[:_MAX_ERROR_CHARS]
+    reason = f"exit code {exit_code}" if exit_code else error or "no reason given"
+    return Run(outcome=Run.FAILED, reason=reason)
+
+
+def _newest(slot: Sequence[api.Task]) -> api.Task:
+    return max(slot, key=lambda task: (tasks.created(task), tasks.since(task)))

@@ -49,6 +49,13 @@ def test_stopped_job_task_fails_its_run_only_if_it_never_reported_its_end(state,
     assert reason == outcomes.find_result(job, [task, other], {}.get).reason
 
 
+def test_batch_does_not_succeed_if_one_of_its_tasks_was_stopped():
+    job, task = job_with_task("replicated_job", State.SHUTDOWN, State.SHUTDOWN)
+    other = builders.task(job, state=State.COMPLETE, slot=task.slot + 1)
+    result = outcomes.find_result(job, [task, other], {}.get)
+    assert result.INTERRUPTED == result.outcome
+
+
 @pytest.mark.parametrize("state", [State.RUNNING, State.COMPLETE])
 def test_new_run_shuts_down_only_unfinished_tasks_of_earlier_runs(state):
     job, task = job_with_task("replicated_job", state, State.COMPLETE, {"swarmd.cron": "@daily"})
