@@ -5,7 +5,8 @@ import time
 from datetime import datetime
 from typing import Final
 
-from tests.sequences.server import Server, ViolationError
+from tests.sequences.model import ViolationError
+from tests.sequences.server import Server
 
 _FILE: Final = "alerts"
 OUTAGE: Final = "node.outage"
@@ -21,6 +22,7 @@ class Alerts:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._expected: list[tuple[int, set[str]]] = []
+        self._failed_jobs: list[tuple[int, str, str]] = []
         self._failed_at = 0.0
         self._checked = 0
 
@@ -29,14 +31,22 @@ class Alerts:
         lines = path.read_text().split("\n")[:-1] if path.exists() else []
         return list(map(json.loads, lines))
 
+    def expect_failures(self, known: int, jobs: set[str], *, has_migration_job: bool) -> None:
+        """Expect an alert for each interrupted run, as soon as the node can send it."""
+        for job in jobs:
+            is_job = has_migration_job or job != "migrate"
+            self._failed_jobs.append((known, "job.failed" if is_job else "service.failed", job))
+
     def check(self, known: int, subjects: set[str], *, is_planned: bool, can_send: bool) -> None:
         """Judge a step that began after `known` alerts. Its fault has hit the `subjects`."""
         self._server.kills.update(subjects)
         if subjects and not any(map(self._server.may_loop, subjects - {OUTAGE})):
             self._expected.append((known, {*subjects, OUTAGE}))
-        is_planned = is_planned and not self._expected
+        is_planned = is_planned and not (self._expected or self._failed_jobs)
         while can_send and self._expected:
             self._wait_for(*self._expected.pop())
+        while can_send and self._failed_jobs:
+            self._wait_for_job(*self._failed_jobs.pop())
         if not is_planned:
             self._failed_at = time.time()
         alerts = self.read()
@@ -52,6 +62,14 @@ class Alerts:
         if not self._server.watch(self._server.timeout, has_arrived):
             raise ViolationError(f"a failure caused no alert\nexpected: {sorted(subjects)}")
 
+    def _wait_for_job(self, known: int, event: str, job: str) -> None:
+        def has_arrived() -> bool:
+            alerts = self.read()[known:]
+            return any((alert["event"], _program(alert)) == (event, job) for alert in alerts)
+
+        if not self._server.watch(self._server.timeout, has_arrived):
+            raise ViolationError(f"an interrupted run caused no alert\n{job}")
+
     def _is_false_alarm(self, alert: dict) -> bool:
         is_alarm = alert.get("severity") == "critical" or alert["event"] == OUTAGE
         is_new = datetime.fromisoformat(alert["time"]).timestamp() > self._failed_at
@@ -60,4 +78,4 @@ class Alerts:
 
 
 def _program(alert: dict) -> str:
-    return alert["service"].removeprefix("shop_")
+    return alert["service"].removeprefix("shop_").removeprefix("books_")

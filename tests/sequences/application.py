@@ -1,34 +1,52 @@
-"""The programs under test: the stack `shop`, the single program `bot`, and a supervisord.conf.
+"""The programs under test: the stacks `shop` and `books`, `bot`, and a supervisord.conf.
 
 The name of a release selects its behavior, as in `v3` or `crashing-v4`.
 """
 
 import json
+import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from swarmd.system.files.flushing import flush
+from tests.sequences import ledger
 from tests.sequences.host import Host
-from tests.sequences.model import REPLICAS
+from tests.sequences.model import REPLICAS, Books, Job
 
 PROGRAM: Final = r"^\S*sh \S*program\.sh$"
+RUN: Final = r"^\S*sh \S*(program|job)\.sh$"
 CHILD: Final = r"^sleep 99999$"
 STOPPING_CHILD: Final = r"^sleep (0\.4|3)$"
 OUTAGE_FILE: Final = "outage"
-MIGRATION_LOG: Final = "migrations"
+BOOKS: Final = "books"
+HOLD_FILE: Final = "hold"
+"""While it exists, no run can finish."""
+_HOLD: Final = f"while test -e {HOLD_FILE}; do sleep 0.2; done"
 # Each phase lasts long enough to be seen in /proc.
 _SCRIPT: Final = f"""
 cd "$(dirname "$0")"
+if [ $NAME = migrate ]; then {ledger.APPEND}; fi
 test -e {OUTAGE_FILE} && exit 4
 case $RELEASE in crashing-*) sleep 0.3; exit 3;; esac
-if [ $NAME = migrate ]; then sleep 1; echo $RELEASE >>{MIGRATION_LOG}; exit; fi
+if [ $NAME = migrate ]; then sleep 1; {_HOLD}; exit 0; fi
 trap 'sleep ${{STOP_SECONDS-0.4}}; exit 0' TERM
 sleep 99999 &
 wait
 """
-JOB_LOG: Final = "runs"
-_JOB: Final = f'cd "$(dirname "$0")" && test ! -e job-outage && echo $RELEASE >>{JOB_LOG}\n'
+_JOB: Final = f"""
+cd "$(dirname "$0")"
+{ledger.APPEND}
+test -e $NAME-outage && exit 4
+case $RELEASE in crashing-*) exit 3;; esac
+sleep ${{RUN_SECONDS-0}}
+{_HOLD}
+"""
+_AWAIT_RUN: Final = f"""
+count() {{ grep -c "^$1 " {ledger.FILE}; }}
+known=$(count "start $1")
+until [ $(count "start $1") -gt $known ]; do sleep 0.2; done
+until grep " $1 " {ledger.FILE} | tail -n 1 | grep -q ^exit; do sleep 0.2; done
+"""
 SITE_FILE: Final = "site/supervisord.conf"
 _SITE: Final = """
 [unix_http_server]
@@ -46,14 +64,10 @@ files=conf.d/*.conf
 
 def install(directory: Path) -> None:
     (directory / "program.sh").write_text(_SCRIPT)
-    (directory / "nightly.sh").write_text(_JOB)
+    (directory / "job.sh").write_text(_JOB)
+    (directory / "await-run.sh").write_text(_AWAIT_RUN)
     (directory / "token").write_text("first")
     (directory / "invalid.yml").write_text("name: shop\nservices: {web: {image: host, typo: 1}}\n")
-
-
-def completed_migrations(directory: Path) -> list[str]:
-    log = directory / MIGRATION_LOG
-    return log.read_text().split() if log.exists() else []
 
 
 def edit_site(host: Host, edit: str, name: str, release: str) -> None:
@@ -62,7 +76,7 @@ def edit_site(host: Host, edit: str, name: str, release: str) -> None:
     if not host.path(SITE_FILE).exists():
         host.write(SITE_FILE, _SITE)
         # An empty main file is invalid, which would hide the loss of a program's file.
-        flush(main := host.path(SITE_FILE), main.parent)
+        subprocess.run(["sync", main := host.path(SITE_FILE), main.parent], check=True)
     if edit == "delete":
         host.path(file).unlink()
     elif edit == "empty":
@@ -73,7 +87,7 @@ def edit_site(host: Host, edit: str, name: str, release: str) -> None:
         host.write(file, f"[program:{name}]\ncommand={command}\nenvironment={variables}\n")
 
 
-def write_stack(path: Path, releases: Mapping[str, str]) -> None:
+def write_stack(path: Path, releases: Mapping[str, str], *, has_migration_job: bool) -> None:
     """Write a Compose file. `worker` has the default update settings."""
     services = {
         name: {
@@ -89,13 +103,14 @@ def write_stack(path: Path, releases: Mapping[str, str]) -> None:
     del db["network_mode"]  # An overlay network for all would double the CPU time of a step.
     db["x-swarmd"] = {"data_directory": True}
     db["deploy"]["update_config"] = {"monitor": "3s"}
-    migrate["x-swarmd"] = {"skip_on_rollback": True}
     migrate["environment"]["SLOT"] = "1"  # The tasks of a job have no slot number.
     migrate["depends_on"] = ["db"]
     migrate["deploy"] = {
         "mode": "replicated-job",
         "restart_policy": {"condition": "on-failure", "max_attempts": 1, "delay": "1s"},
     }
+    if not has_migration_job:
+        del migrate["deploy"]
     web["environment"]["SCHEMA"] = releases["migrate"]
     web["depends_on"] = {
         "db": {"condition": "service_started"},
@@ -108,10 +123,45 @@ def write_stack(path: Path, releases: Mapping[str, str]) -> None:
     }
     web["deploy"]["update_config"] = {"order": "start-first", "monitor": "3s"}
     nightly, worker = services["nightly"], services["worker"]
-    nightly["command"] = ["sh", f"{path.parent}/nightly.sh"]
+    nightly["command"] = ["sh", f"{path.parent}/job.sh"]
     nightly["x-swarmd"] = {"schedule": "0 0 29 2 *"}
     nightly["deploy"] = {"mode": "replicated-job", "restart_policy": {"condition": "none"}}
     worker["x-swarmd"] = {"secret_env": "TOKEN=token"}
     worker["secrets"] = ["token"]
     secrets = {"token": {"file": "token"}}
     path.write_text(json.dumps({"name": "shop", "services": services, "secrets": secrets}))
+
+
+def write_books(path: Path, books: Books) -> None:
+    services = {job.name: _define_job(job, path.parent) for job in books.jobs.values()}
+    services["cache"] = {
+        "image": "host",
+        "network_mode": "host",
+        "command": ["sh", f"{path.parent}/program.sh"],
+        "environment": {"NAME": "cache", "RELEASE": books.cache, "SLOT": "1"},
+        "deploy": {"update_config": {"monitor": "2s"}},
+    }
+    path.write_text(json.dumps({"name": BOOKS, "services": services}))
+
+
+def _define_job(job: Job, directory: Path) -> dict:
+    """Leave the restart policy to the default, unless the job has retries."""
+    options = {
+        "schedule": job.schedule and job.schedule.value,
+        "schedule_paused": job.is_paused,
+        "run_at_boot": job.runs_at_boot,
+    }
+    service = {
+        "image": "host",
+        "network_mode": "host",
+        "command": ["sh", f"{directory}/job.sh"],
+        "environment": {"NAME": job.name, "RELEASE": job.release, "RUN_SECONDS": "2"},
+        "deploy": {"mode": "replicated-job"},
+        "x-swarmd": {name: value for name, value in options.items() if value},
+    }
+    if job.retries:
+        policy = {"condition": "on-failure", "max_attempts": job.retries, "delay": "1s"}
+        service["deploy"]["restart_policy"] = policy
+    if job.follows_cache:
+        service["depends_on"] = {"cache": {"condition": "service_started", "restart": True}}
+    return service

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from tests.sequences.model import REPLICAS, STACK, Node, Service, World, slot_of
+from tests.sequences.model import REPLICAS, STACK, Books, Node, Service, World, slot_of
 
 
 class Arguments(NamedTuple):
@@ -17,6 +17,9 @@ class Arguments(NamedTuple):
     """A name that no earlier step has used."""
     file: Mapping[str, str]
     """The releases in the Compose file."""
+    books: Books | None
+    """The Compose file of `books`, if the command deploys it."""
+    has_migration_job: bool
 
 
 Effect = Callable[[World, Arguments], World | None]
@@ -79,7 +82,9 @@ def scale(count: int) -> Effect:
 
 
 def first_deploy(world: World, args: Arguments) -> World | None:
-    return None if world.releases else _apply_file(world, args.file)
+    if world.releases:
+        return None
+    return replace(_apply_file(world, args.file), has_migration_job=args.has_migration_job)
 
 
 def deploy(world: World, args: Arguments) -> World | None:

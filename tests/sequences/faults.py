@@ -8,10 +8,10 @@ from typing import Final
 
 from tests.sequences import application
 from tests.sequences.alerts import OUTAGE
-from tests.sequences.model import Node, World
+from tests.sequences.model import Node, ViolationError, World
 from tests.sequences.moments import AGENT, Progress
 from tests.sequences.processes import Process
-from tests.sequences.server import LOOP_CRASHES, ViolationError
+from tests.sequences.server import LOOP_CRASHES
 
 _PARENT: Final = r"swarmd run$"
 _OUTAGE_SECONDS: Final = 4
@@ -43,6 +43,7 @@ class Fault:
     between_commands: bool = True
     is_planned: bool = False
     """Whether an operator causes it on purpose, so that it must raise no alarm."""
+    boots: bool = False
 
 
 def _end(progress: Progress, processes: Collection[Process], number: int = signal.SIGKILL) -> None:
@@ -174,8 +175,8 @@ FAULTS: Final = {
         is_planned=True,
     ),
     "supervisord": Fault(_kill_supervisord, Harm.HOST),
-    "reboot": Fault(_reboot, Harm.HOST, _started, nodes=tuple(Node), is_planned=True),
-    "power": Fault(_cut_power, Harm.HOST, _started, nodes=tuple(Node)),
+    "reboot": Fault(_reboot, Harm.HOST, _started, nodes=tuple(Node), is_planned=True, boots=True),
+    "power": Fault(_cut_power, Harm.HOST, _started, nodes=tuple(Node), boots=True),
     "crash": Fault(_crash, Harm.PROGRAM, between_commands=False),
     "outage": Fault(_outage, Harm.PROGRAM, between_commands=False),
     "long-outage": Fault(_long_outage, Harm.PROGRAM, victim="worker", during_commands=False),

@@ -10,16 +10,16 @@ from typing import Final
 from tests.sequences import application
 from tests.sequences.faults import Harm
 from tests.sequences.host import Command
-from tests.sequences.model import Node, Replica, World, describe
-from tests.sequences.moments import DONE
+from tests.sequences.model import Node, Replica, ViolationError, World, describe
 from tests.sequences.processes import Process
-from tests.sequences.server import Server, ViolationError
+from tests.sequences.runs import Runs
+from tests.sequences.server import Server
 from tests.sequences.steps import Call, Step
 
 _MAX_PAUSE_SECONDS: Final = 8
 # The table takes a quarter of the CPU time of --json.
 _ROW: Final = re.compile(
-    r"(?m)^(?:shop_|site_)?(?!endpoint)([a-z]+)  +([a-z ]+?)  +(?:-|(\d+)/\d+) "
+    r"(?m)^(?:shop_|site_|books_)?(?!endpoint)([a-z]+)  +([a-z ]+?)  +(?:-|(\d+)/\d+) "
 )
 
 
@@ -28,11 +28,10 @@ class _UnsettledError(ViolationError):
 
 
 class Judge:
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: Server, runs: Runs) -> None:
         self._server = server
+        self._runs = runs
         self._has_data = False
-        self._runs = 0
-        self._migrations: list[str] = []
 
     def check_processes(self, worlds: Sequence[World], rule: str) -> None:
         if not self._matching(worlds):
@@ -50,6 +49,7 @@ class Judge:
         pause = 2 if is_unattended else 0.3
         while True:
             server.watch(deadline - time.monotonic(), lambda: self._matching(worlds))
+            self._runs.check_causes()
             self.check_processes(worlds, "wrong processes")
             try:
                 return self._confirm(self._matching(worlds), pause, is_unattended)
@@ -85,23 +85,19 @@ class Judge:
         if restarted:
             raise ViolationError(f"an unrelated program was restarted\n{describe(restarted)}")
 
-    def check_migrations(self, step: Step) -> None:
-        """Allow only a deployment to migrate, and to repeat that only if the run was killed."""
-        completed = application.completed_migrations(self._server.host.directory)
-        new, self._migrations = completed[len(self._migrations) :], completed
-        allowed = sum(bool(call.operation.deploys) for call in step.calls)
-        if allowed and step.harm in (Harm.HOST, Harm.PROGRAM) and step.moment != DONE:
-            allowed += 1
-        if len(new) > allowed:
-            raise ViolationError(f"a migration ran again\n{' '.join(completed)}")
-
-    def check_runs(self, worlds: Sequence[World]) -> None:
-        """Compare the release of each new run of the scheduled job."""
-        log = self._server.host.directory / application.JOB_LOG
-        runs = log.read_text().split() if log.exists() else []
-        new, self._runs = runs[self._runs :], len(runs)
-        if wrong := set(new) - {world.releases.get("nightly") for world in worlds}:
-            raise ViolationError(f"a job ran another release\n{' '.join(wrong)}")
+    def check_interrupted_migration(self, *, is_certain: bool) -> bool:
+        """Wait for the end of a first deployment. Return whether its migration was interrupted."""
+        server, deadline = self._server, time.monotonic() + self._server.timeout
+        while listing := self._list_unfinished():
+            if time.monotonic() > deadline:
+                raise ViolationError(f"an operation never ends\n{listing}")
+            server.watch(2)
+        self._runs.check_causes()
+        status = server.run("swarmd status --check")
+        has_failed = _rows(status).get("migrate", ("",))[0] == "failed" and status.status == 4
+        if is_certain and not has_failed:
+            raise ViolationError(f"an interrupted migration is no problem\n{status}")
+        return has_failed
 
     def check_data(self) -> None:
         """Put a file in the first data directory of `db`, and expect it in every later one."""
@@ -120,16 +116,19 @@ class Judge:
         running = _replicas(self._server.programs)
         return [world for world in worlds if world.running() == running]
 
+    def _list_unfinished(self) -> Command | None:
+        listing = self._server.run("swarmctl deployment ls --format {{.State}}")
+        is_busy = listing.status or {"running", "rolling back"} & set(listing.output.splitlines())
+        return listing if is_busy else None
+
     def _confirm(self, worlds: Sequence[World], pause: float, is_unattended: bool) -> list[World]:
         server, programs = self._server, self._server.programs
         if server.watch(pause, lambda: server.programs != programs):
             raise _UnsettledError("the processes keep changing")
         if (children := _replicas(server.find(application.CHILD))) != _replicas(programs):
             raise _UnsettledError(f"wrong child processes\n{describe(children)}")
-        if is_unattended:
-            listing = server.run("swarmctl deployment ls --format {{.State}}")
-            if listing.status or {"running", "rolling back"} & set(listing.output.splitlines()):
-                raise _UnsettledError(f"an operation never ends\n{listing}")
+        if is_unattended and (listing := self._list_unfinished()):
+            raise _UnsettledError(f"an operation never ends\n{listing}")
         if is_unattended and (names := _with_canary(worlds)):  # The list omits a canary's start.
             messages = server.run(f"swarmctl service inspect {names}")
             if "canary starting" in messages.output:
@@ -137,7 +136,9 @@ class Judge:
         status = server.run("swarmd status --check")
         if server.programs != programs:
             raise _UnsettledError("the processes keep changing")
-        if not (confirmed := [world for world in worlds if _agrees(status, world, server)]):
+        if not (
+            confirmed := [world for world in worlds if _agrees(status, world, server, self._runs)]
+        ):
             running = describe(_replicas(programs))
             raise _UnsettledError(f"status disagrees\nrunning: {running}\n{status}")
         return confirmed
@@ -148,9 +149,13 @@ def _with_canary(worlds: Sequence[World]) -> str:
     return " ".join(f"shop_{name}" for name in sorted(names))
 
 
-def _agrees(status: Command, world: World, server: Server) -> bool:
-    rows = {name: (state, int(up or 0)) for name, state, up in _ROW.findall(status.output)}
-    counts = Counter({name: up for name, (_, up) in rows.items()})
+def _rows(status: Command) -> dict[str, tuple[str, int]]:
+    return {name: (state, int(up or 0)) for name, state, up in _ROW.findall(status.output)}
+
+
+def _agrees(status: Command, world: World, server: Server, runs: Runs) -> bool:
+    rows = _rows(status)
+    counts = Counter({name: up for name, (_, up) in rows.items() if name not in world.jobs})
     if counts != Counter(replica.name for replica in world.running()):
         return False
     if world.node is Node.STOPPED:
@@ -158,18 +163,23 @@ def _agrees(status: Command, world: World, server: Server) -> bool:
     loops = {
         name for name, (state, _) in rows.items() if state == "failing" and server.may_loop(name)
     }
-    has_failed_run = rows.get("nightly", ("",))[0] == "failed"
+    has_failed_run = any(state == "failed" for state, _ in rows.values())
     return (
         status.status == (4 if loops or has_failed_run else 0)
         and "partial view" not in status.output  # That status is also 4.
-        and rows.keys() == world.services.keys()
-        and all(name in loops or state in _states(world, name) for name, (state, _) in rows.items())
+        and rows.keys() == world.services.keys() | world.jobs.keys()
+        and all(
+            name in loops or state in _states(world, name, runs)
+            for name, (state, _) in rows.items()
+        )
     )
 
 
-def _states(world: World, name: str) -> tuple[str, ...]:
+def _states(world: World, name: str, runs: Runs) -> tuple[str, ...]:
+    if name in world.jobs:
+        return runs.states(world.jobs[name])
     if name == "migrate":
-        return ("complete", "stopped")
+        return runs.migration_states(world)
     if name == "nightly":
         return ("stopped",) if world.services[name].is_stopped else ("scheduled", "failed")
     state = "running" if world.running(name) else "stopped"

@@ -9,6 +9,12 @@ STACK: Final = ("db", "migrate", "nightly", "web", "worker")
 SITE: Final = ("queue", "mailer")
 """The programs of the supervisord.conf."""
 REPLICAS: Final = {"bot": 1, "db": 1, "migrate": 0, "nightly": 0, "web": 2, "worker": 2}
+PERIOD_SECONDS: Final = 10
+"""The time between two runs of the frequent schedule."""
+
+
+class ViolationError(Exception):
+    """The product contradicts the model. The first line names the rule."""
 
 
 class Replica(NamedTuple):
@@ -54,6 +60,49 @@ class Service:
     """Whether its last change was a secret update, after which its rollback is not modeled."""
 
 
+class Schedule(enum.Enum):
+    RARE = "0 0 29 2 *"
+    FREQUENT = f"*/{PERIOD_SECONDS} * * * * *"
+
+
+@dataclass(frozen=True)
+class Job:
+    """A job of the stack `books`. The last three fields are not part of the Compose file."""
+
+    name: str
+    release: str
+    schedule: Schedule | None = None
+    is_paused: bool = False
+    retries: int = 0
+    runs_at_boot: bool = False
+    follows_cache: bool = True
+    """Whether it depends on `cache`, with `restart: true`."""
+    had_schedule: bool = False
+    is_stopped: bool = False
+    may_have_failed: bool = False
+
+    @property
+    def is_due(self) -> bool:
+        """Whether its schedule starts runs during the test."""
+        return self.schedule is Schedule.FREQUENT and not (self.is_paused or self.is_stopped)
+
+    @property
+    def file(self) -> Self:
+        return replace(self, had_schedule=False, is_stopped=False, may_have_failed=False)
+
+
+@dataclass(frozen=True)
+class Books:
+    cache: str
+    """The release of the stack's only long-running service."""
+    jobs: Mapping[str, Job]
+    """The keys are the targets of steps, which a rename does not change."""
+
+    @property
+    def file(self) -> Self:
+        return replace(self, jobs={role: job.file for role, job in self.jobs.items()})
+
+
 @dataclass(frozen=True)
 class World:
     """One possible state. After an interrupted command, there can be several."""
@@ -68,6 +117,16 @@ class World:
     """Whether the last deployment failed, so that a rollback of the stack changes nothing."""
     is_canary_last: bool = True
     """False if the stack has had another release since its active canary began."""
+    has_migration_job: bool = True
+    """False if `migrate` is an ordinary service, which runs once because `web` awaits it."""
+    books: Books | None = None
+    previous_books: Books | None = None
+    """What a rollback of `books` restores, if that is known."""
+
+    @property
+    def jobs(self) -> dict[str, Job]:
+        """The jobs of `books` by name."""
+        return {job.name: job for job in self.books.jobs.values()} if self.books else {}
 
     @property
     def releases(self) -> dict[str, str]:
@@ -97,4 +156,4 @@ class World:
 
     def without_history(self) -> Self:
         services = {name: replace(old, previous=None) for name, old in self.services.items()}
-        return replace(self, services=services, previous=None, is_undone=False)
+        return replace(self, services=services, previous=None, is_undone=False, previous_books=None)

@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from tests.sequences import application
+from tests.sequences import application, ledger
 from tests.sequences.processes import Process
 from tests.sequences.server import Server
 
@@ -23,6 +23,7 @@ class Progress:
         self._line = line
         self._target = target
         self._started: set[Process] = set()
+        self._entries = len(ledger.read(server.host.directory))
 
     def clients(self) -> set[Process]:
         return self.server.find(f"/{re.escape(self._line)}$")
@@ -35,6 +36,11 @@ class Progress:
             if not self._target or program.replica.belongs_to(self._target)
         }
         return self._started
+
+    def has_begun_run(self, job: str = "") -> bool:
+        """Return whether a job, by default the target, has a new entry in the ledger."""
+        entries = ledger.read(self.server.host.directory)[self._entries :]
+        return any(entry.job == (job or self._target) for entry in entries)
 
     def settled(self) -> set[Process]:
         """Return the programs that the command neither starts nor stops."""
@@ -54,12 +60,14 @@ EARLY: Final = "connected"
 """The only moment at which the manager may not have stored the operation yet."""
 DONE: Final = "done"
 """Just after the command has ended."""
+DURING_RUN: Final = ("migrating", "running")
 MOMENTS: Final[dict[str, Callable[[Progress], object]]] = {
     EARLY: lambda progress: any(client.has_socket() for client in progress.clients()),
     "stopping": lambda progress: progress.server.find(application.STOPPING_CHILD),
     "exited": lambda progress: progress.before - progress.server.programs,
     "started": Progress.started,
-    "migrating": lambda progress: any(new.replica.name == "migrate" for new in progress.started()),
+    "migrating": lambda progress: progress.has_begun_run("migrate"),
+    "running": Progress.has_begun_run,
     "failed": lambda progress: progress.started() - progress.server.programs,
     "replaced": Progress.has_replaced_service,
     "launched": Progress.clients,

@@ -4,14 +4,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from tests.sequences import effects
-from tests.sequences.model import STACK, Node
+from tests.sequences import books, effects
+from tests.sequences.model import STACK, Node, Schedule
 
 
 @dataclass(frozen=True)
 class Operation:
     line: str
-    """The command. Its fields are `target`, `service` (its full name), `release` and `current`."""
+    """The command. Its fields are those of `Call.format`."""
     effect: effects.Effect
     targets: Sequence[str] = ("",)
     enumerated: int = 1
@@ -24,6 +24,14 @@ class Operation:
     """What the user first does to the target's file in conf.d: `write`, `empty` or `delete`."""
     deploys: Sequence[str] = ()
     """The services that get a new release in the Compose file, in addition to the target."""
+    has_migration_job: bool = True
+    """For a first deployment, False makes the migration an ordinary service."""
+    edits_books: books.Edit | None = None
+    """How the user first changes the Compose file of `books`."""
+    requests: bool = False
+    """Whether it requests a run of the target."""
+    cancels: bool = False
+    """Whether it ends the target's active run."""
     defect: str = ""
     """What is wrong with the target's new release. The command must then fail."""
     fails: bool = False
@@ -58,6 +66,24 @@ _NAMES: Final = ("shop", "worker", "web", "db", "bot", "web.1", "web.2")
 _STARTING: Final = ("started", "connected")
 _STOPPING: Final = ("stopping", "connected", "exited")
 _FAILING: Final = ("started", "connected", "failed")
+_DEPLOY_BOOKS: Final = "swarmd deploy --prune {release}.yml"
+_RUN_JOB: Final = "swarmd restart books_{name}"
+_JOBS: Final = ("billing", "export", "sync")
+_RUNNING: Final = ("running", "connected")
+
+
+def _failing(line: str) -> str:
+    return f"sh -c 'touch {{name}}-outage; trap \"rm {{name}}-outage\" EXIT; {line}'"
+
+
+def _edit(edit: books.Edit, *targets: str, effect=books.deploy, **fields) -> Operation:
+    """Return a deployment of `books` that, unless it has `moments`, starts no process."""
+    common = {"moments": (), "power_moment": "" if "moments" in fields else "connected"}
+    return Operation(_DEPLOY_BOOKS, effect, targets or [""], edits_books=edit, **common | fields)
+
+
+def _job(line: str, effect: effects.Effect, *targets: str, **fields) -> Operation:
+    return Operation(line, effect, targets, **{"moments": (), "power_moment": "connected"} | fields)
 
 
 def _broken_deploy(defect: str, *targets: str, **fields) -> Operation:
@@ -106,6 +132,15 @@ OPERATIONS: Final = {
         effects.first_deploy,
         deploys=STACK,
         moments=(*_STARTING, "migrating"),
+        repair=_DEPLOY,
+        weight=20,
+    ),
+    "first-deploy-awaited": Operation(
+        _DEPLOY,
+        effects.first_deploy,
+        deploys=STACK,
+        has_migration_job=False,
+        moments=("migrating", *_STARTING),
         repair=_DEPLOY,
         weight=20,
     ),
@@ -196,16 +231,76 @@ OPERATIONS: Final = {
         "worker",
         weight=4,
     ),
-    "run": _drawn(_RUN, effects.run_job, "nightly", weight=4),
+    "run": _drawn(_RUN, effects.run_job, "nightly", requests=True, weight=4),
     "failing-run": _drawn(
-        f"sh -c 'touch job-outage; trap \"rm job-outage\" EXIT; {_RUN}'",
-        effects.run_job,
-        "nightly",
-        fails=True,
-        weight=4,
+        _failing(_RUN), effects.run_job, "nightly", requests=True, fails=True, weight=4
     ),
     "rollback-anywhere": _drawn(
         _ROLLBACK, effects.roll_back_anywhere, "worker", is_open=True, weight=6
+    ),
+    "open-books": _edit(books.create, enumerated=0, weight=60),
+    "open-failing-books": Operation(
+        _failing(_DEPLOY_BOOKS),
+        books.deploy,
+        ["export"],
+        edits_books=books.create,
+        fails=True,
+        enumerated=0,
+        weight=0,
+    ),
+    "deploy-books": _edit(books.keep),
+    "add-job": _edit(
+        books.add_job, "sync", "prepare", "billing", "export", moments=_RUNNING, weight=8
+    ),
+    "rm-job": _edit(books.remove_job, *_JOBS, "prepare", weight=4),
+    "rename-job": _edit(books.rename_job, "billing", "export", enumerated=2, weight=3),
+    "change-job": _edit(books.change_job, "export", "billing", "sync", moments=_RUNNING, weight=4),
+    "break-job": _edit(
+        books.change_job,
+        "export",
+        "sync",
+        effect=books.broken_deploy,
+        defect="crashing",
+        enumerated=2,
+        weight=3,
+    ),
+    "relink-job": _edit(books.relink_job, *_JOBS),
+    "change-cache": _edit(
+        books.change_cache, "cache", moments=("stopping", "started"), repair=_DEPLOY_BOOKS, weight=4
+    ),
+    "schedule": _edit(books.set_schedule(Schedule.FREQUENT), "billing", "export", weight=10),
+    "schedule-rarely": _edit(books.set_schedule(Schedule.RARE), "billing", "sync", weight=1),
+    "unschedule": _edit(books.set_schedule(None), *_JOBS, weight=8),
+    "pause": _edit(books.set_paused(is_paused=True), "billing", "export", weight=6),
+    "resume": _edit(books.set_paused(is_paused=False), "billing", "export", weight=30),
+    "rollback-books": _job(
+        "swarmd rollback books", books.roll_back, "", disturbs=["cache"], weight=6
+    ),
+    "rm-books": _job("swarmd rm books", books.remove, "", enumerated=0, weight=1),
+    "run-job": Operation(
+        _RUN_JOB, books.run, _JOBS, enumerated=2, moments=_RUNNING, requests=True, weight=6
+    ),
+    "failing-job": _job(
+        _failing(_RUN_JOB),
+        books.failing_run,
+        *_JOBS,
+        enumerated=0,
+        requests=True,
+        fails=True,
+        weight=3,
+    ),
+    "await-run": Operation(
+        "sh await-run.sh {name}",
+        books.await_run,
+        ["billing", "export"],
+        moments=["running"],
+        weight=12,
+    ),
+    "stop-job": _job(
+        "swarmd stop books_{name}", books.set_stopped(is_stopped=True), "billing", cancels=True
+    ),
+    "start-job": _job(
+        "swarmd start books_{name}", books.set_stopped(is_stopped=False), "billing", weight=12
     ),
     "node-start": _node("swarmd start", _START, "agent-started", Node.STOPPED, Node.BACKGROUND),
     "node-run": _node(
@@ -256,5 +351,12 @@ PAIRS: Final = (
     "update worker & scale-up worker @started",
     "update worker & rollback worker @started",
     "update worker & rm worker @started",
+    "run-job billing & change-cache cache @running",
+    "run-job billing & change-job billing @running",
+    "run-job billing & unschedule billing @running",
+    "run-job billing & stop-job billing @running",
+    "await-run billing & change-cache cache @running",
+    "await-run billing & pause billing @running",
+    "await-run billing & run-job billing @running",
 )
 """Two commands at once. Some other pairs are documented to leave a part of a deployment."""

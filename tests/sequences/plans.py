@@ -7,8 +7,8 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from tests.sequences.faults import FAULTS
-from tests.sequences.moments import DONE
+from tests.sequences.faults import FAULTS, Harm
+from tests.sequences.moments import DONE, DURING_RUN
 from tests.sequences.operations import OPERATIONS, PAIRS, Operation
 from tests.sequences.player import Player
 from tests.sequences.steps import predict
@@ -16,6 +16,7 @@ from tests.support.faults import power
 
 _OPENING: Final = ("create bot", "first-deploy")
 _DURING: Final = [name for name, fault in FAULTS.items() if fault.during_commands]
+_OF_HOST: Final = [name for name, fault in FAULTS.items() if fault.harm is Harm.HOST]
 _BETWEEN: Final = [f"!{name}" for name, fault in FAULTS.items() if fault.between_commands]
 _COMMANDS: Final = [
     f"{name} {target}".strip() for name, row in OPERATIONS.items() for target in row.targets
@@ -67,12 +68,15 @@ def _divide(cases: Iterable[str], pattern: str, disks: Iterator[str], rootless: 
 
 
 def seeded(seed: int, length: int, *, rootless: bool = False) -> Plan:
-    """Draw steps. The node of every fourth seed runs without root."""
+    """Draw steps. The node of every fourth seed runs without root.
+
+    Every third begins with a migration that is an ordinary service.
+    """
     rng = random.Random(seed)
 
     def case(player: Player) -> Iterator[str]:
         if not player.steps:
-            yield from _OPENING
+            yield from _OPENING if seed % 3 else ("create bot", "first-deploy-awaited")
         while not player.can_play(step := _draw(rng)):
             pass
         yield step
@@ -134,5 +138,7 @@ def _draw(rng: random.Random) -> str:
     operation = OPERATIONS[name]
     command = f"{name} {rng.choice(operation.targets)}".strip()
     if operation.moments and rng.random() < 0.5:
-        return f"{command} !{rng.choice(_DURING)} @{rng.choice(operation.moments)}"
+        moment = rng.choice(operation.moments)
+        faults = _OF_HOST if moment in DURING_RUN and rng.random() < 0.5 else _DURING
+        return f"{command} !{rng.choice(faults)} @{moment}"
     return command

@@ -4,16 +4,17 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from tests.sequences import application
+from tests.sequences import application, books
 from tests.sequences.alerts import Alerts
 from tests.sequences.faults import Harm
 from tests.sequences.host import Command
 from tests.sequences.judge import Judge
-from tests.sequences.model import Node, World
-from tests.sequences.moments import DONE, EARLY, MOMENTS, Progress
+from tests.sequences.model import Node, ViolationError, World
+from tests.sequences.moments import DONE, DURING_RUN, EARLY, MOMENTS, Progress
 from tests.sequences.operations import FOREGROUND
 from tests.sequences.rollbacks import Rollbacks
-from tests.sequences.server import Server, ViolationError
+from tests.sequences.runs import Runs
+from tests.sequences.server import Server
 from tests.sequences.steps import Call, Step, predict
 
 _READY: Final = "node is ready"
@@ -21,13 +22,14 @@ _NO_TARGET: Final = re.compile("has no (earlier|previous)|only replaced a secret
 
 
 class Player:
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: Server, *, has_records: bool) -> None:
         self.worlds = [World()]
         self.steps: list[str] = []
         self.missed_moments = 0
         """How many commands ended before the moment at which they were to be interrupted."""
         self._server = server
-        self._judge = Judge(server)
+        self._runs = Runs(server, has_records=has_records)
+        self._judge = Judge(server, self._runs)
         self._alerts = Alerts(server)
         self._rollbacks = Rollbacks(server)
         self._follows_failure = False
@@ -43,8 +45,10 @@ class Player:
         before = self._server.programs
         self._judge.check_processes(self.worlds, "the processes changed between two steps")
         known_alerts = len(self._alerts.read())
+        self._runs.begin(step, self.worlds)
         commands, expected_alerts = self._execute(step)
         if len(commands) == 1:
+            self._runs.check_ran(*step.calls, self.worlds, *commands)
             self._rollbacks.check(step, before, *commands)
         if not commands:
             worlds = [step.apply(world) for world in self.worlds]
@@ -56,14 +60,15 @@ class Player:
         if has_failed or any(call.operation.deploys for call in step.calls):
             self._follows_failure = has_failed
         worlds = self._judge.settle(worlds, is_unattended=has_failed and bool(step.moment))
+        interrupted, has_job = self._runs.end(worlds), worlds[0].has_migration_job
+        self._alerts.expect_failures(known_alerts, interrupted, has_migration_job=has_job)
+        worlds = [books.with_failures(world, self._runs.doubtful) for world in worlds]
         self.worlds = [world for index, world in enumerate(worlds) if world not in worlds[:index]]
         for call, command in zip(step.calls, commands, strict=False):
             if call.operation.restarts and (not command.status or _must_finish(step)):
                 self._judge.check_restarted(call, before)
         self._rollbacks.remember(self.worlds)
         self._judge.check_bystanders(step, before)
-        self._judge.check_migrations(step)
-        self._judge.check_runs(self.worlds)
         self._judge.check_data()
         has_defect = any(call.operation.defect for call in step.calls)
         is_harmless = step.moment == DONE and not expected_alerts  # Nothing was running.
@@ -78,29 +83,42 @@ class Player:
         """Run a step. Return the commands that have an exit status, and the expected alerts."""
         server, node = self._server, self.worlds[0].node
         if not step.calls:
-            step.fault.inject(progress := Progress(server), node)
+            self._inject(step, progress := Progress(server), node)
             return [], progress.expected_alerts
         call, *others = step.calls
+        if step.harm is Harm.HOST and step.moment in DURING_RUN:
+            (server.host.directory / application.HOLD_FILE).touch()
         command = self._start(call)
         if command.line == FOREGROUND and not step.fault:
             return [], set()
-        progress = Progress(server, command.line, call.args.target)
+        progress = Progress(server, command.line, call.name)
         if step.moment:
             has_come = MOMENTS[step.moment]
             server.watch(server.timeout, lambda: has_come(progress) or _is_done(command))
             self.missed_moments += step.moment != DONE and _is_done(command)
         if step.fault:
             after = call.apply(self.worlds[0]).node
-            step.fault.inject(progress, after if step.moment == DONE else node)
+            self._inject(step, progress, after if step.moment == DONE else node)
             if step.moment != DONE and Node.STOPPED in (node, after):
                 progress.expected_alerts.clear()  # The node may have been stopped or not.
+        if call.operation.fails:  # Retries without a limit would look like a command that hangs.
+            server.watch(server.timeout, lambda: self._runs.check_causes() or _is_done(command))
         commands = [server.finish(each) for each in [command, *map(self._start, others)]]
         return commands, progress.expected_alerts
 
+    def _inject(self, step: Step, progress: Progress, node: Node) -> None:
+        running = self._runs.list_running() if step.harm is Harm.HOST else []
+        step.fault.inject(progress, node)
+        self._runs.note_interruption(running)
+        (self._server.host.directory / application.HOLD_FILE).unlink(missing_ok=True)
+
     def _start(self, call: Call) -> Command:
-        host = self._server.host
-        if "{release}.yml" in call.operation.line:
-            application.write_stack(host.directory / f"{call.args.release}.yml", call.args.file)
+        host, args = self._server.host, call.args
+        file = host.directory / f"{args.release}.yml"
+        if args.books:
+            application.write_books(file, args.books)
+        elif "{release}.yml" in call.operation.line:
+            application.write_stack(file, args.file, has_migration_job=args.has_migration_job)
         if call.operation.edit:
             application.edit_site(host, call.operation.edit, call.args.target, call.args.release)
         return host.start(call.format(call.operation.line, host.directory))
@@ -124,7 +142,16 @@ class Player:
             return done
         undone = [step.fault.effect(world) for world in self.worlds]
         worlds = done + undone
-        if step.harm is Harm.PROGRAM and (line := operation.repair or operation.undo):
+        needs_repair = step.harm is Harm.PROGRAM
+        if step.harm is Harm.HOST and operation.deploys:
+            is_interrupted = self._runs.was_interrupted("migrate")
+            if not self.worlds[0].releases:
+                needs_repair = self._judge.check_interrupted_migration(is_certain=is_interrupted)
+            elif is_interrupted:
+                worlds = undone
+        if needs_repair and (line := operation.repair or operation.undo):
+            if line == operation.line:  # It runs a migration that has not succeeded.
+                self._runs.allow(call, self.worlds)
             self._server.succeed(call.format(line, self._server.host.directory))
             worlds = done if operation.repair else undone
         return [world.without_history() for world in worlds]

@@ -6,9 +6,9 @@ from typing import Final
 
 from tests.sequences.faults import Harm
 from tests.sequences.host import Command
-from tests.sequences.model import Replica, World, describe
+from tests.sequences.model import Replica, ViolationError, World, describe
 from tests.sequences.processes import Process
-from tests.sequences.server import Server, ViolationError
+from tests.sequences.server import Server
 from tests.sequences.steps import Step
 
 _UNDONE: Final = re.compile(r"is\s+back\s+at\s+revision|was\s+rolled\s+back")
@@ -37,6 +37,7 @@ class Rollbacks:
             raise ViolationError(f"{rule}\n{describe(self._moved(before))}\n{command}")
         # What a stopped service runs next shows only in a later step, where the model checks it.
         is_visible = step.harm is Harm.NONE and not self._has_stopped_services
+        is_visible &= " books" not in command.line  # It may restore only jobs.
         if is_visible and "Rolled back" in command.output and _runs(before) == _runs(after):
             raise ViolationError(f"a rollback has changed nothing\n{command}")
 

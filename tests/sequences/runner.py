@@ -16,14 +16,23 @@ from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Final
 
 from tests.sequences import alerts, application
 from tests.sequences.host import Host
+from tests.sequences.model import ViolationError
 from tests.sequences.plans import Plan
 from tests.sequences.player import Player
-from tests.sequences.server import Server, ViolationError
+from tests.sequences.server import Server
 from tests.support.paths import ROOT
 from tests.support.versions.releases import RELEASES, check_out, install_release
+
+_WITHOUT_RECORDS: Final = {
+    name
+    for version, commit in RELEASES.items()
+    if tuple(map(int, version.split("."))) < (0, 9)
+    for name in (version, commit)
+}
 
 
 @dataclass
@@ -75,7 +84,7 @@ class Runner:
         application.install(directory)
         host = Host(directory, self._installation, plan.disk, rootless=plan.rootless)
         server = Server(host, self.timeout, self._cancelled)
-        player = Player(server)
+        player = Player(server, has_records=self.release not in _WITHOUT_RECORDS)
         with contextlib.ExitStack() as cleanup:
             cleanup.callback(shutil.rmtree, directory)
             host.boot()

@@ -6,17 +6,13 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
-from tests.sequences import application
+from tests.sequences import application, ledger
 from tests.sequences.host import Command, Host
-from tests.sequences.model import Replica, describe
+from tests.sequences.model import Replica, ViolationError, describe
 from tests.sequences.processes import Process, matching, scan
 
 _POLL_SECONDS: Final = 0.1
 LOOP_CRASHES: Final = 3
-
-
-class ViolationError(Exception):
-    """The product contradicts the model. The first line names the rule."""
 
 
 class CancelledError(BaseException):
@@ -75,9 +71,10 @@ class Server:
     def run(self, line: str) -> Command:
         return self.finish(self.host.start(line))
 
-    def succeed(self, line: str) -> None:
+    def succeed(self, line: str) -> Command:
         if (command := self.run(line)).status:
             raise ViolationError(f"a command failed\n{command}")
+        return command
 
     def _check_overlap(self) -> None:
         """Allow two copies only of `web`, which is start-first. A scan is not atomic."""
@@ -87,7 +84,8 @@ class Server:
             raise ViolationError(f"two copies at once\n{describe(replicas)}")
 
     def _check_schema(self) -> None:
-        completed = application.completed_migrations(self.host.directory)
+        entries = ledger.read(self.host.directory)
+        completed = [each.release for each in entries if (each.job, each.status) == ("migrate", 0)]
         for program in self.programs:
             if program.environment.get("SCHEMA") not in (None, *completed):
                 raise ViolationError(f"started before its migration\n{describe([program.replica])}")

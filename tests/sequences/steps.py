@@ -13,9 +13,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
 
+from tests.sequences import effects
 from tests.sequences.effects import Arguments
 from tests.sequences.faults import FAULTS, Fault, Harm
-from tests.sequences.model import STACK, Replica, World
+from tests.sequences.model import STACK, Books, Replica, World
 from tests.sequences.moments import MOMENTS
 from tests.sequences.operations import OPERATIONS, Operation
 
@@ -28,6 +29,8 @@ class Call:
 
     operation: Operation
     args: Arguments
+    name: str
+    """The name of the target, which differs after the rename of a job."""
 
     @classmethod
     def parse(cls, text: str, world: World, version: str) -> Self:
@@ -40,14 +43,21 @@ class Call:
         file |= dict.fromkeys(operation.deploys, version)
         if target in file and operation.deploys:
             file[target] = release
-        return cls(operation, Arguments(target, release, file))
+        books = operation.edits_books and operation.edits_books(world.books, target, release)
+        is_first = operation.effect is effects.first_deploy
+        has_job = operation.has_migration_job if is_first else world.has_migration_job
+        job = (books or world.books or Books("", {})).jobs.get(target)
+        return cls(
+            operation, Arguments(target, release, file, books, has_job), job.name if job else target
+        )
 
     def format(self, line: str, directory: Path) -> str:
-        target, release, file = self.args
+        target, release, file, *_ = self.args
         service = f"shop_{target}" if target in STACK else target
         return line.format(
             target=target,
             service=service,
+            name=self.name,
             release=release,
             current=file.get(target),
             directory=directory,
@@ -86,6 +96,11 @@ class Step:
     @property
     def harm(self) -> Harm:
         return self.fault.harm if self.fault else Harm.NONE
+
+    @property
+    def ends_tasks(self) -> bool:
+        stops = any(call.operation.effect is effects.stop_tasks for call in self.calls)
+        return stops or self.harm is Harm.HOST
 
     def apply(self, world: World) -> World | None:
         """Return the state if nothing goes wrong, or None if the step does not apply."""
