@@ -14,6 +14,8 @@ from tests.support.paths import ROOT
 pytestmark = pytest.mark.faults
 
 PARTS = 4
+JOB_CASES = "books|job|schedule|pause|resume|cache|await"
+OTHER_CASES = f"^(?!.*({JOB_CASES}))"
 FAILED_RUN = "first-deploy; run nightly; deploy; failing-run nightly; deploy-crashing worker"
 NEW_SECRET = "first-deploy; update worker; update-secret worker; restart worker; rollback worker"
 SAMPLE = {
@@ -22,6 +24,21 @@ SAMPLE = {
     " rm shop !hangup @stopping": "xfs-lost",
     "site-deploy queue !power @done; ctl-restart queue !power @stopping": "xfs-empty",
 }
+JOBS = (
+    (
+        "open-books; schedule billing; await-run billing !power @running; pause billing;"
+        " change-cache cache; resume billing; rename-job billing; unschedule billing"
+    ),
+    "open-failing-books export; deploy-books; run-job export !reboot @running; deploy-books",
+    (
+        "open-books; add-job sync; break-job sync; rm-job export; rollback-books;"
+        " add-job prepare; !reboot"
+    ),
+    (
+        "first-deploy-awaited !power @migrating; deploy-migration !reboot @migrating;"
+        " deploy-migration; rollback shop"
+    ),
+)
 
 
 @pytest.fixture(autouse=True)
@@ -37,7 +54,7 @@ def assert_clean(selected):
 
 def test_model_imports_nothing_from_the_product():
     code = "import sys; sys.modules.update(swarmd=None, workers=None)\n"
-    code += "import tests.sequences.operations"
+    code += "import tests.sequences.operations, tests.sequences.records"
     subprocess.run([sys.executable, "-c", code], cwd=ROOT, check=True)
 
 
@@ -47,12 +64,20 @@ def test_sample():
 
 @pytest.mark.parametrize("part", range(PARTS))
 def test_enumeration(part):
-    assert_clean(plans.enumeration()[part::PARTS])
+    assert_clean(plans.enumeration(OTHER_CASES)[part::PARTS])
 
 
 @pytest.mark.parametrize("disk", plans.DISKS)
 def test_power_cuts(disk):
-    assert_clean(plans.power_cuts(disk))
+    assert_clean(plans.power_cuts(disk, OTHER_CASES))
+
+
+def test_job_enumeration():
+    assert_clean(plans.enumeration(JOB_CASES))
+
+
+def test_job_power_cuts():
+    assert_clean(plans.power_cuts(plans.DISKS[0], JOB_CASES))
 
 
 def test_sequences_that_seeds_found():
@@ -65,6 +90,10 @@ def test_sequences_that_seeds_found():
         "first-deploy; deploy; deploy-crashing worker; deploy-same; rollback shop",
     )
     assert_clean(map(plans.replay, found))
+
+
+def test_jobs():
+    assert_clean(map(plans.replay, JOBS))
 
 
 def test_seeds():
@@ -92,6 +121,29 @@ def test_seeds():
     ],
 )
 def test_known_fault_is_detected(release, disk, steps, violation):
+    assert_detected(release, disk, steps, violation)
+
+
+@pytest.mark.parametrize(
+    ("steps", "violation"),
+    [
+        ("open-books; run-job billing !power @running", "an interrupted run was repeated"),
+        ("first-deploy-awaited !power @migrating", "an interrupted run was repeated"),
+        ("open-books; failing-job billing", "a job ran more often than its policy allows"),
+        ("open-books; unschedule billing", "a job ran without a cause"),
+        ("open-books; change-cache cache", "a job ran without a cause"),
+        ("first-deploy; deploy-migration; rollback shop", "a job ran without a cause"),
+    ],
+    ids=[
+        *("interrupted-run", "interrupted-migration", "endless-retries"),
+        *("removed-schedule", "changed-dependency", "migration-in-rollback"),
+    ],
+)
+def test_ledger_detects_known_fault(steps, violation):
+    assert_detected("0.8.0", "ext4-lost", steps, violation)
+
+
+def assert_detected(release, disk, steps, violation):
     runner = Runner(release=release, timeout=60, keeps_failed_hosts=False)
     (failure,) = runner.run([plans.replay(steps, disk)])
     assert violation in failure.splitlines()[0]
