@@ -22,7 +22,7 @@ class Alerts:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._expected: list[tuple[int, set[str]]] = []
-        self._failed_jobs: list[tuple[int, str, str]] = []
+        self._failed_jobs: list[tuple[int, set[str], str]] = []
         self._failed_at = 0.0
         self._checked = 0
 
@@ -34,8 +34,10 @@ class Alerts:
     def expect_failures(self, known: int, jobs: set[str], *, has_migration_job: bool) -> None:
         """Expect an alert for each interrupted run, as soon as the node can send it."""
         for job in jobs:
-            is_job = has_migration_job or job != "migrate"
-            self._failed_jobs.append((known, "job.failed" if is_job else "service.failed", job))
+            events = {"job.failed"}
+            if job == "migrate" and not has_migration_job:  # Its rollback may come first.
+                events = {"service.failed", "update.rolled-back"}
+            self._failed_jobs.append((known, events, job))
 
     def check(self, known: int, subjects: set[str], *, is_planned: bool, can_send: bool) -> None:
         """Judge a step that began after `known` alerts. Its fault has hit the `subjects`."""
@@ -62,10 +64,10 @@ class Alerts:
         if not self._server.watch(self._server.timeout, has_arrived):
             raise ViolationError(f"a failure caused no alert\nexpected: {sorted(subjects)}")
 
-    def _wait_for_job(self, known: int, event: str, job: str) -> None:
+    def _wait_for_job(self, known: int, events: set[str], job: str) -> None:
         def has_arrived() -> bool:
             alerts = self.read()[known:]
-            return any((alert["event"], _program(alert)) == (event, job) for alert in alerts)
+            return any(alert["event"] in events and _program(alert) == job for alert in alerts)
 
         if not self._server.watch(self._server.timeout, has_arrived):
             raise ViolationError(f"an interrupted run caused no alert\n{job}")

@@ -35,7 +35,7 @@ JOBS = (
         " add-job prepare; !reboot"
     ),
     (
-        "first-deploy-awaited !power @migrating; deploy-migration !reboot @migrating;"
+        "first-deploy-awaited !reboot @migrating; deploy-migration !power @migrating;"
         " deploy-migration; rollback shop"
     ),
 )
