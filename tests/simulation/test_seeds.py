@@ -137,10 +137,11 @@ def test_replay_command_includes_non_default_options():
 
 @pytest.mark.parametrize("seed", [5033, 5095])
 def test_scheduled_run_gets_no_guessed_release(seed):
-    faults = tuple(name for name in KINDS if name != "migration")  # those of 0.5.0
+    faults = tuple(name for name in KINDS if name not in ("migration", "jobs"))  # those of 0.5.0
     assert scenario.Scenario(seed, Plan(nodes=2, services=6, faults=faults)).run().violation is None
 
 
 @pytest.mark.parametrize("seed", [70, 395, 555])
 def test_history_names_only_releases_that_worked(seed):
-    assert scenario.Scenario(seed, Plan()).run().violation is None
+    faults = tuple(name for name in KINDS if name != "jobs")  # those of 0.8.0
+    assert scenario.Scenario(seed, Plan(faults=faults)).run().violation is None

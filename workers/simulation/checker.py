@@ -13,9 +13,7 @@ from swarmd.api.protos.data_pb2 import ReplicaData
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.pins_pb2 import Pin
-from swarmd.api.task_labels import TaskLabel
 from swarmd.rules import defaults
-from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import breakers
 from swarmd.store import Committed, Created, Deleted, Event, Select, Store, Updated
 from workers.agent.tasks import boots
@@ -30,7 +28,6 @@ _EXIT_STATES: Final = frozenset(
     {api.TaskState.COMPLETE, api.TaskState.SHUTDOWN, api.TaskState.FAILED}
 )
 _UNASSIGNED_STATES: Final = frozenset({api.TaskState.NEW, api.TaskState.PENDING})
-_WRITE_RETRY_SECONDS: Final = 10.0  # the longest delay before a failed write is repeated
 _AFTER_RESTORE: Final = ("alive", "data", "data-kept")
 _KINDS: Final = (
     api.Task,
@@ -99,7 +96,6 @@ class Checker:
     def on_load(self, store: Store) -> None:
         """Compare a new manager's store with the model. Only the last commit may differ."""
         self._actors.clear()
-        self.cluster.runs.mark_unstable(self.now)
         view = store.view()
         durable: dict[tuple[str, str], Any] = {
             (type(obj).DESCRIPTOR.name.lower(), obj.id): obj
@@ -187,8 +183,6 @@ class Checker:
             self.cluster.note_cleared()
             self.cluster.services.pop(service.id, None)
             return
-        self.cluster.runs.mark_unstable(self._disk.last_full_at, _WRITE_RETRY_SECONDS)
-        self._report_all(self.cluster.runs.observe(service, getattr(event, "old", None), self.now))
         if isinstance(event, Updated):
             self._report_all(invariants.check_service_change(actor, service, event.old))
             if actor in invariants.CLIENTS:
@@ -237,7 +231,6 @@ class Checker:
             self._trace(f"{actor}: {describe_task(task)}{suffix} {task.status.err}".rstrip())
         if isinstance(event, Deleted):
             self._check_exited(task, "deleted")
-            self._check_job_result_kept(task)
             cluster.drop_task(task)
             self._written.pop(task.id, None)
             return
@@ -252,9 +245,9 @@ class Checker:
         waited = old is not None and old.desired_state == READY
         cluster.put_task(task, self.now)
         self._written[task.id] = task
-        if task.desired_state in (api.TaskState.RUNNING, api.TaskState.COMPLETE) and (
-            old is None or waited
-        ):
+        is_new = old is None and not tasks.has_completed(task)  # A rollback may have skipped it.
+        may_start = task.desired_state in (api.TaskState.RUNNING, api.TaskState.COMPLETE)
+        if may_start and (is_new or waited):
             self._starts[task.id] = None
             if actor != "unknown":
                 self._report_all(release_checks.check_dependencies(cluster, task))
@@ -287,19 +280,6 @@ class Checker:
         if task.id in self._running and task.status.state in _EXIT_STATES | _UNASSIGNED_STATES:
             self.report_violation(
                 "ended", f"{describe_task(task)} is {action} while its process is running"
-            )
-
-    def _check_job_result_kept(self, task: api.Task) -> None:
-        service = self.cluster.services.get(task.service_id)
-        if service is None or task.status.state != api.TaskState.COMPLETE:
-            return
-        if not task.HasField("job_iteration") or service.spec.HasField("global_job"):
-            return
-        if runs.is_idle(service) or tasks.is_failure_hook(task) or TaskLabel.SUPERSEDED.read(task):
-            return
-        if task.job_iteration.index == service.job_status.job_iteration.index:
-            self.report_violation(
-                "job", f"{describe_task(task)} was deleted, losing its slot's completion"
             )
 
     # --- checks per commit

@@ -1,6 +1,7 @@
 """A simulated host clock that follows the event loop's time."""
 
 import asyncio
+import math
 from typing import Final
 
 START: Final = 1_700_000_000.0
@@ -17,7 +18,12 @@ class SimulatedClock:
 
     def __init__(self, offset: float = 0.0) -> None:
         self.offset = offset
+        self.stepped_at = -math.inf
         self._loop = asyncio.get_running_loop()
+
+    def step(self, seconds: float) -> None:
+        self.offset += seconds
+        self.stepped_at = self._loop.time()
 
     def now(self) -> float:
         return START + self._loop.time() + self.offset

@@ -7,15 +7,16 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import tasks, times
+from swarmd.api import tasks
 from swarmd.api.conditions import TaskCondition
+from swarmd.api.task_labels import TaskLabel
 from swarmd.rules import defaults
 from swarmd.rules.jobs import runs
-from swarmd.rules.lifecycle import dependencies
+from swarmd.rules.lifecycle import dependencies, task_restarts
 from swarmd.rules.releases import canaries
 from swarmd.rules.runtime import replica_data
 from workers.manager.common.placement.dirty import is_dirty
-from workers.simulation import coverage, maintenance, model
+from workers.simulation import coverage, maintenance, model, timetable
 from workers.simulation.invariants import describe_task
 from workers.simulation.model import ClusterModel
 
@@ -24,6 +25,7 @@ _PAUSED: Final = frozenset({_State.PAUSED, _State.ROLLBACK_PAUSED})
 _BUSY: Final = frozenset({_State.UPDATING, _State.ROLLBACK_STARTED})
 _PENDING: Final = api.TaskState.PENDING
 _REMOVE: Final = api.TaskState.REMOVE
+_FREQUENT_SECONDS: Final = 21.0
 _EMPTY_SLOT: Final = "slot is not restarted"
 _Condition = api.RestartPolicy.RestartCondition
 
@@ -55,7 +57,7 @@ def find_differences(
 def _check_service(cluster: ClusterModel, service: api.Service) -> Iterator[str]:
     service_tasks = [task for task in cluster.tasks.values() if task.service_id == service.id]
     coverage.evaluate("converged")
-    if runs.has_schedule(service):
+    if runs.is_scheduled(service):
         yield from _check_idle_job(service, service_tasks)
         return
     live = [
@@ -102,13 +104,13 @@ def _check_idle_job(service: api.Service, service_tasks: list[api.Task]) -> Iter
 
 
 def check_scheduled_jobs(
-    cluster: ClusterModel, clock: float, since: float, now: float
+    cluster: ClusterModel, due_times: timetable.DueTimes, since: float
 ) -> Iterator[str]:
     """Yield the outstanding work of scheduled jobs, given that faults stopped at `since`.
 
     Runs that were active at that time must have ended, and frequent jobs must have run again.
     """
-    for job in filter(runs.has_schedule, cluster.services.values()):
+    for job in filter(runs.is_scheduled, cluster.services.values()):
         name = job.spec.annotations.name
         service_tasks = [task for task in cluster.tasks.values() if task.service_id == job.id]
         if _has_unmet_dependency(cluster, job) or any(
@@ -116,13 +118,12 @@ def check_scheduled_jobs(
         ):
             coverage.exempt("converged", "run is blocked")
             continue
-        if runs.active(job) and times.seconds(job.update_status.started_at) <= since:
+        is_old = (runs.last(job) or runs.Run()).started_at <= since
+        if is_old and runs.active(job):
             yield f"{name}: the run has not finished: {job.update_status.message}"
-        elif cluster.runs.is_overdue(job, clock, now):
+        elif due_times.is_overdue(job):
             yield f"{name}: a run is overdue"
-        elif times.seconds(job.update_status.started_at) <= since and cluster.runs.is_frequent(
-            job, since
-        ):
+        elif is_old and timetable.next_after(job, since) < since + _FREQUENT_SECONDS:
             yield f"{name}: no run since the faults stopped"
 
 
@@ -183,6 +184,9 @@ def _check_global(
 def _check_job(
     cluster: ClusterModel, service: api.Service, service_tasks: list[api.Task]
 ) -> Iterator[str]:
+    is_skipped = any(run.outcome == run.SKIPPED for run in service.runs.entries[-1:])
+    if not coverage.applies("converged", {"a rollback skipped the job": is_skipped}):
+        return
     iteration, spec = service.job_status.job_iteration.index, service.spec.replicated_job
     current = [task for task in service_tasks if task.job_iteration.index == iteration]
     completed = {task.slot for task in current if task.status.state == model.COMPLETE}
@@ -195,6 +199,8 @@ def _check_job(
     accounted = len(completed) + len(abandoned) + len(waiting)
     if accounted < spec.total_completions and not is_saturated:
         yield f"{len(completed)}/{spec.total_completions} completed, {len(abandoned)} abandoned"
+    elif runs.active(service) and not waiting:
+        yield "the run has no recorded outcome"
 
 
 def _check_update(
@@ -238,8 +244,13 @@ def _keeps_old(service: api.Service, node: api.Node | None) -> bool:
 
 
 def _may_be_final(service: api.Service, task: api.Task) -> bool:
-    """Return whether the task has exited and its policy may allow no further restart."""
-    if task.status.state <= model.RUNNING or task.desired_state == _REMOVE:
+    """Return whether the task was interrupted, or its policy may allow no further restart."""
+    if task.desired_state == _REMOVE:
+        return False
+    is_lost = TaskLabel.RUNS_ONCE.is_set(task) and TaskLabel.NODE_LOST.is_set(task)
+    if not model.is_desired(task) and (is_lost or task_restarts.is_cut_short(task)):
+        return True
+    if task.status.state <= model.RUNNING:
         return False
     return _policy_can_stop(service.spec.task, task) or _policy_can_stop(task.spec, task)
 

@@ -16,10 +16,11 @@ from swarmd.api.protos.deployments_pb2 import (
 from swarmd.common import ids
 from swarmd.errors import SwarmError
 from swarmd.rules import labels
+from swarmd.rules.lifecycle import dependencies
 from swarmd.rules.releases import deployments, payload_versions
 from swarmd.store import ReadTx, Store
 from workers.manager.deployments.server import DeploymentsApi
-from workers.simulation import deployment_checks
+from workers.simulation import deployment_checks, job_operator
 from workers.simulation.deployment_checks import STACK
 from workers.simulation.engine import BAD_RELEASE, SLOW_JOB
 from workers.simulation.leader import SimulatedManager
@@ -33,6 +34,7 @@ _ACTIONS: Final = (
     Deployment.START,
     Deployment.UPDATE_SECRET,
 )
+_JOB_NAMES: Final = ("report", "report", "report", "digest")
 _TIMEOUTS: Final = (0, 0, 0, 2, 5, 15, 40)
 _PATIENCE_SECONDS: Final = (1, 5, 30, 30, 30)
 _Update = api.UpdateConfig
@@ -49,6 +51,7 @@ class Deployer:
         self._rng = rng
         self._trace = trace
         self._failure_rate = rng.choice((0.15, 0.4))
+        self._has_job = self._flip(0.3)
         self._specs: dict[str, api.ServiceSpec] = {}
 
     async def act(self) -> None:
@@ -119,6 +122,8 @@ class Deployer:
     def _next_release(self, tx: ReadTx) -> list[api.ServiceSpec]:
         """Change most services, and sometimes leave one out."""
         names = ("migrate", "web", "worker")[: self._rng.choice((2, 3, 3))]
+        if self._has_job:  # Its schedule, dependency and name vary between releases.
+            names += (self._rng.choice(_JOB_NAMES),)
         secret = max(_secrets(tx), key=payload_versions.version_number)
         for name in names:
             if name not in self._specs or self._flip(0.6):
@@ -129,6 +134,12 @@ class Deployer:
 
     def _new_spec(self, name: str) -> api.ServiceSpec:
         rng, spec = self._rng, api.ServiceSpec()
+        if name in _JOB_NAMES:
+            spec = job_operator.new_job(rng, f"{STACK}_{name}", [f"{STACK}_web"])
+            spec.annotations.labels[labels.STACK] = STACK
+            if dependencies.awaited([api.Service(spec=spec)]):  # That would make web a migration.
+                spec.annotations.labels[labels.DEPENDS_ON] = f"{STACK}_web=started"
+            return spec
         spec.annotations.name, spec.annotations.labels[labels.STACK] = f"{STACK}_{name}", STACK
         container = spec.task.container
         container.image, container.command[:] = "host", [name, str(rng.randrange(1000))]

@@ -12,6 +12,7 @@ from swarmd.api import services
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.protos.revisions_pb2 import Revision, StackHistory, StackRevision
 from swarmd.rules import labels
+from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import stopping
 from swarmd.rules.releases import deployments
 from swarmd.store import Created, Deleted, ReadTx, by
@@ -21,6 +22,7 @@ from workers.simulation.invariants import Violations, describe_task
 from workers.simulation.outcome_checks import OutcomeChecker
 
 STACK: Final = "shop"
+MIGRATION: Final = f"{STACK}_migrate"
 Services = Mapping[str, api.Service]
 Release = Mapping[str, api.ContainerSpec]
 _ACTIVE: Final = (Deployment.RUNNING, Deployment.ROLLING_BACK)
@@ -195,6 +197,9 @@ class DeploymentChecker:
         self, tx: ReadTx, deployment: Deployment, service: api.Service
     ) -> Iterator[str]:
         spec, tasks = service.spec, tx.tasks.find(by.service(service.id))
+        is_unneeded = services.is_job(service) and spec.annotations.name != MIGRATION
+        if runs.is_scheduled(service) or (is_unneeded and deployment.restored):
+            return
         # Starting a service neither resumes its paused update nor promotes its canary.
         # It runs the previous release if the new one has yet to be migrated, and must report that.
         notice = f"{spec.annotations.name} runs its previous release"
@@ -269,8 +274,8 @@ def _check_lock(
 def _check_migrations(
     tx: ReadTx, deployment: Deployment, changed: Sequence[api.Service]
 ) -> Violations:
-    """Check that no changed job was running, because any change of a job replaces its tasks."""
-    for job in (service for service in changed if service.spec.HasField("replicated_job")):
+    """Check that no changed migration was running, because any change replaces its tasks."""
+    for job in (item for item in changed if item.spec.annotations.name == MIGRATION):
         if coverage.applies("migration", {"stack stop": deployment.action == Deployment.STOP}):
             for task in tx.tasks.find(by.service(job.id)):
                 is_current = task.job_iteration == job.job_status.job_iteration

@@ -22,6 +22,8 @@ BAD_RELEASE: Final = "RELEASE=bad"
 """The environment entry of a release whose tasks fail until the faults are repaired."""
 SLOW_JOB: Final = "JOB=slow"
 """The environment entry of a job that takes ten times as long."""
+ONE_SHOT: Final = "SERVICE=one-shot"
+"""The environment entry of a service that exits like a job."""
 _JOB_SECONDS: Final = (0.2, 4.0)
 _FAILING_SECONDS: Final = (0.0, 20.0)
 _BROKEN_EXIT_CODE: Final = 3
@@ -73,6 +75,7 @@ class Process:
     """The number of consecutive failures."""
     exit_code: int | None = None
     lost: bool = False
+    is_from_earlier_boot: bool = False
     stopped_at: float | None = None
     """When the running process received its stop signal."""
     ended_at: float = 0.0
@@ -114,7 +117,8 @@ class Workload:
 
     def choose_behaviour(self, task: api.Task) -> Behaviour:
         rng = self._rng
-        duration = rng.uniform(*_JOB_SECONDS) if task.HasField("job_iteration") else None
+        exits = task.HasField("job_iteration") or ONE_SHOT in task.spec.container.env
+        duration = rng.uniform(*_JOB_SECONDS) if exits else None
         if duration is not None and SLOW_JOB in task.spec.container.env:
             duration *= 10
         if rng.random() >= self.fault_probability:
@@ -150,6 +154,8 @@ class Engine:
         self.on_start: Callable[[api.Task], None] = lambda _: None
         self.on_change: Callable[[Process], None] = lambda _: None
         """Called after a process has started or exited."""
+        self.started: list[Process] = []
+        """All processes since the host booted."""
         self._observer = observer
         self._pids = itertools.count(FIRST_PID + 1)
         self._by_pid: dict[int, Process] = {}
@@ -173,6 +179,10 @@ class Engine:
             process.lost = True
             self.end_run(process, KILLED)
 
+    def reboot(self) -> None:
+        while self.started:
+            self.started.pop().is_from_earlier_boot = True
+
     def prepare(self, task_id: str) -> Process:
         """Return the task's next run."""
         process, task = self.processes.get(task_id), self.tasks[task_id]
@@ -186,6 +196,7 @@ class Engine:
             self._observer.report_violation("given", f"task {task.id} starts without {missing}")
         process.started, process.pid = True, next(self._pids)
         self.processes[task.id] = self._by_pid[process.pid] = process
+        self.started.append(process)
         self.workload.apply_outage(process)
         self.on_start(task)
         self.on_change(process)

@@ -15,7 +15,7 @@ from swarmd.api import services, tasks
 from swarmd.rules.releases import canaries
 from swarmd.rules.settings import options
 from workers.common.program import SHARED_THREADS
-from workers.simulation import migrator
+from workers.simulation import job_operator, migrator
 from workers.simulation.data_operator import DataOperator
 from workers.simulation.deployer import Deployer
 from workers.simulation.disk import Disk
@@ -200,17 +200,17 @@ async def clock_step(faults: Faults) -> None:
     clocks = [faults.manager.clock, *(host.clock for host in faults.hosts.values())]
     clock, step = faults.rng.choice(clocks), faults.rng.uniform(-20, 20)
     faults.trace(f"fault: a clock is {step:.1f} s off")
-    clock.offset += step
+    clock.step(step)
 
 
 async def wrong_clock(faults: Faults) -> None:
     """Temporarily shift the manager's clock by 1 or 13 hours."""
     clock, hours = faults.manager.clock, faults.rng.choice((-13, -1, 1, 13))
     faults.trace(f"fault: the manager's clock is {hours} h off")
-    clock.offset += hours * 3600
+    clock.step(hours * 3600)
     await faults.sleep_randomly()
     faults.trace("the manager's clock is corrected")
-    clock.offset -= hours * 3600
+    clock.step(-hours * 3600)
 
 
 async def task_failures(faults: Faults) -> None:
@@ -383,6 +383,10 @@ async def migration(faults: Faults) -> None:
     await migrator.release_twice(faults.user, faults.rng)
 
 
+async def jobs(faults: Faults) -> None:
+    await job_operator.operate(faults.user, faults.hosts.values(), faults.rng)
+
+
 async def deployments(faults: Faults) -> None:
     deployer = Deployer(faults.manager, faults.user, faults.rng, faults.trace)
     for _ in range(faults.rng.randint(4, 10)):
@@ -452,4 +456,5 @@ KINDS: Final[Mapping[str, Fault]] = {
     "deployments": deployments,
     "data": data,
     "migration": migration,
+    "jobs": jobs,
 }

@@ -134,6 +134,7 @@ class Host:
         self.link.has_power = False
         self.link.disturb()
         self.supervisord.restart()
+        self.engine.reboot()
         self.system.reboot(self.clock.now())
 
     def reinstall(self, node_id: str) -> None:

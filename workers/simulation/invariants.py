@@ -49,7 +49,10 @@ DESCRIPTIONS: Final[Mapping[str, str]] = {
     " networks",
     "subnets": "no two networks have overlapping subnets or the same VXLAN ID",
     "waits": "a task starts only after its service's dependencies are met",
-    "runs": "a scheduled job runs once per scheduled time, and on time if there is a leader",
+    "caused": "a job or migration starts only for a due time, a request, a deployment or a boot",
+    "once": "it starts once for each cause, apart from the retries that its policy allows",
+    "runs": "each due time gets a run, on time if there is a leader, or a recorded reason",
+    "reported": "a run is recorded as a success only if a process has succeeded",
     "max-replicas": "an assignment never exceeds the service's limit of replicas per node",
     "held": "while a service's circuit breaker is open, only the probe task starts",
     "given": "a task is prepared with every secret and config that its spec names",
@@ -64,16 +67,14 @@ DESCRIPTIONS: Final[Mapping[str, str]] = {
     " except in a rollback",
     "state": "a replica's state matches its process",
     "alerts": "a service that stays down has an alert, and one that keeps running has none",
-    "run-spec": "a scheduled run that had to wait starts with the job's current spec",
+    "run-spec": "a run keeps one release, which is the job's current one if it had to wait",
     "moves": "a drain, rebalance or restart keeps a slot's version and follows the update order"
     " and parallelism",
     "rebalance": "rebalancing moves no pinned replica, and none to a node that another one leaves",
     "plan": "a plan lists every task of a drained or lost node, and uses only available nodes",
-    "job": "a job completes each slot once, never loses a completion, and never has more"
-    " active tasks than max_concurrent",
+    "job": "a job never exceeds its completions, nor has more active tasks than max_concurrent",
     "lock": "no two active deployments share a lock, and each has that of the stack it changes",
     "migrated": "a service that has worked starts its replicas despite a later migration",
-    "migrates-once": "a migration that has completed is not retried",
     "job-overlap": "a slot of a migration or scheduled job never has two processes",
     "migration": "no deployment other than a stop replaces or removes a running migration",
     "succeeded": "a deployment succeeds only after its specs have replaced the old ones and run",
@@ -109,12 +110,6 @@ _UPDATE_TRANSITIONS: Final = {
     (_State.UPDATING, _State.ROLLBACK_STARTED),
     (_State.ROLLBACK_STARTED, _State.ROLLBACK_PAUSED),
     (_State.ROLLBACK_STARTED, _State.ROLLBACK_COMPLETED),
-}
-_RUN_TRANSITIONS: Final = {
-    (_State.COMPLETED, _State.UPDATING),
-    (_State.PAUSED, _State.UPDATING),
-    (_State.UPDATING, _State.COMPLETED),
-    (_State.UPDATING, _State.PAUSED),
 }
 _IN_PROGRESS: Final = frozenset({_State.UPDATING, _State.ROLLBACK_STARTED})
 Violations = Iterator[tuple[str, str]]
@@ -162,11 +157,14 @@ def check_version(new: Any, old: Any) -> Violations:
 def check_service_change(actor: str, new: api.Service, old: api.Service) -> Violations:
     """Check a change to a service's update status."""
     before, after = _update_state(canaries.as_update(old)), _update_state(canaries.as_update(new))
-    exemptions = {"changed by a user": actor in CLIENTS, "hidden by a crash": actor == "unknown"}
+    exemptions = {
+        "changed by a user": actor in CLIENTS,
+        "hidden by a crash": actor == "unknown",
+        "rendering of a run": runs.is_scheduled(new),
+    }
     if before == after or not coverage.applies("update", exemptions):
         return
-    allowed = _RUN_TRANSITIONS if runs.has_schedule(new) else _UPDATE_TRANSITIONS
-    if actor != "Orchestrator" or (before, after) not in allowed:
+    if actor != "Orchestrator" or (before, after) not in _UPDATE_TRANSITIONS:
         yield "update", f"{new.id}: {_state_name(before)} became {_state_name(after)} by {actor}"
 
 
@@ -319,9 +317,7 @@ def _check_job(cluster: ClusterModel, task: api.Task) -> Violations:
         if model.is_desired(other) and other.status.state < model.COMPLETE
     ]
     spec = service.spec.replicated_job
-    if len(completed) != len(set(completed)):
-        yield "job", f"{describe_task(task)}: a slot was completed twice"
-    is_resized = runs.has_schedule(service) and (service.id, iteration) in cluster.resized_runs
+    is_resized = runs.is_scheduled(service) and (service.id, iteration) in cluster.resized_runs
     if not coverage.applies("job", {"limits changed during the run": is_resized}):
         return
     if len(completed) > spec.total_completions:

@@ -1,6 +1,7 @@
 """A simulated manager: the real components on a store that records the author of each change."""
 
 import asyncio
+import copy
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 from functools import cached_property, partial
@@ -12,6 +13,7 @@ from swarmd.common.concurrency import OwnedTasks
 from swarmd.errors import SwarmError
 from swarmd.store import Store, WriteTx
 from swarmd.store.faults import Faults
+from workers.manager.control.handlers import Context
 from workers.manager.control.server import ControlServicer
 from workers.manager.deployments.runner import DeploymentRunner
 from workers.manager.dispatcher.server import Dispatcher
@@ -25,11 +27,14 @@ from workers.simulation.clock import SimulatedClock
 from workers.simulation.deployment_checks import DeploymentChecker
 from workers.simulation.disk import Disk, SimulatedBackend
 from workers.simulation.fakes.data_calls import SimulatedRelay
+from workers.simulation.ledger import Ledger, Origin
 from workers.simulation.network import Network, Server
 from workers.simulation.node_loss import ChangeChecker
+from workers.simulation.timetable import DueTimes
 
 T = TypeVar("T")
 ACTOR: Final[ContextVar[str]] = ContextVar("actor", default="user")
+_REQUEST: Final[ContextVar[Origin]] = ContextVar("request", default=None)
 ComponentFactory = Callable[..., Sequence[Component]]
 
 
@@ -64,21 +69,24 @@ class ObservedStore(Store):
 
     observer: Observer
     deployment_checker: DeploymentChecker
+    ledger: Ledger
 
     @cached_property
     def _loss_checker(self) -> ChangeChecker:
         return ChangeChecker()
 
     async def update(self, change: Callable[[WriteTx], T]) -> T:
-        return await super().update(partial(self._apply_and_report, change, ACTOR.get()))
+        return await super().update(self._observe(change))
 
     async def batch(self, changes: Sequence[Callable[[WriteTx], T]]) -> list[T | SwarmError]:
-        actor = ACTOR.get()
-        return await super().batch(
-            [partial(self._apply_and_report, change, actor) for change in changes]
-        )
+        return await super().batch(list(map(self._observe, changes)))
 
-    def _apply_and_report(self, change: Callable[[WriteTx], T], actor: str, tx: WriteTx) -> T:
+    def _observe(self, change: Callable[[WriteTx], T]) -> Callable[[WriteTx], T]:
+        return partial(self._apply_and_report, change, ACTOR.get(), _REQUEST.get())
+
+    def _apply_and_report(
+        self, change: Callable[[WriteTx], T], actor: str, request: Origin, tx: WriteTx
+    ) -> T:
         before = len(tx.events)
         result = change(tx)
         events = tx.events[before:]
@@ -86,9 +94,23 @@ class ObservedStore(Store):
         for violation in (
             *self._loss_checker.check(tx, events),
             *self.deployment_checker.check(tx, events, actor),
+            *self.ledger.check(tx, events, request),
         ):
             self.observer.report_violation(*violation)
         return result
+
+
+class ObservedControl(ControlServicer):
+    """A control API that lets the ledger see what a client has asked for."""
+
+    async def UpdateService(  # noqa: N802
+        self, request: api.UpdateServiceRequest, context: Context
+    ) -> api.UpdateServiceResponse:
+        token = _REQUEST.set(copy.deepcopy(request))
+        try:
+            return await super().UpdateService(request, context)
+        finally:
+            _REQUEST.reset(token)
 
 
 class NamedComponent:
@@ -140,6 +162,7 @@ class SimulatedManager:
         self.starts = 0
         self.components: ComponentFactory = leader_components
         self.deployment_checker = DeploymentChecker()
+        self.ledger = Ledger(DueTimes(self.clock, disk))
         self._network = network
         self._observer = observer
         self._rng = rng
@@ -186,7 +209,8 @@ class SimulatedManager:
         store = ObservedStore(backend, self.clock)
         store.faults = faults = ObservedFaults(store.view(), self.clock)
         store.observer = faults.observer = self._observer
-        store.deployment_checker = self.deployment_checker
+        store.deployment_checker, store.ledger = self.deployment_checker, self.ledger
+        self.ledger.due_times.led_since = self.clock.monotonic()
         async with store:
             self._observer.on_load(store)
             self.store = store
@@ -196,7 +220,7 @@ class SimulatedManager:
             relay.network = self._network
             data = DataApi(store, NodeClient(relay), self.clock, self._rng)
             self._network.server = Server((dispatcher, dispatcher.node_loss, discovery, data))
-            self.control = ControlServicer(store, self.clock, self._rng, NoMembers())
+            self.control = ObservedControl(store, self.clock, self._rng, NoMembers())
             leadership = Leadership(
                 store, partial(self._components, store, dispatcher, data, self.control)
             )

@@ -6,7 +6,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.rules import labels
-from workers.simulation.engine import SLOW_JOB
+from workers.simulation.engine import ONE_SHOT, SLOW_JOB
 from workers.simulation.user import User
 
 _PAUSE_SECONDS: Final = (1, 25, 25)
@@ -19,6 +19,10 @@ async def release_twice(user: User, rng: Random) -> None:
         _spec(f"migrate{suffix}", is_job=True),
         _spec(f"app{suffix}", is_job=not rng.randrange(3)),
     )
+    if not rng.randrange(3):  # as in a Compose file
+        job_spec.replicated.replicas = 1
+        job_spec.task.container.env.append(ONE_SHOT)
+        job_spec.task.restart.condition = api.RestartPolicy.ON_FAILURE
     if spec.HasField("replicated_job"):
         spec.annotations.labels[labels.CRON] = "@every 10s"
     job, service = await user.create(job_spec), await user.create(spec)

@@ -22,7 +22,6 @@ from swarmd.rules.networking import network_addresses
 from swarmd.rules.runtime import replica_data
 from swarmd.rules.settings import options
 from swarmd.rules.settings.options import Scope
-from workers.simulation.run_tracker import RunTracker
 
 SlotKey = tuple[str, int, str]  # service ID, slot number, and node ID for a global service
 Release = tuple[str, bytes, str]  # service ID, task spec and options
@@ -56,7 +55,6 @@ class ClusterModel:
     data: dict[str, ReplicaData] = field(default_factory=dict)
     doubtful_data: set[str] = field(default_factory=set)
     """The replicas that may have to wait for the operator, after a loss."""
-    runs: RunTracker = field(default_factory=RunTracker)
     slots: dict[SlotKey, dict[str, None]] = field(default_factory=lambda: defaultdict(dict))
     on_node: dict[str, dict[str, None]] = field(default_factory=lambda: defaultdict(dict))
     per_node: set[str] = field(default_factory=set)

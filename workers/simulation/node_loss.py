@@ -27,6 +27,7 @@ _FOR_JOBS: Final[Sequence[dict[str, str]]] = (
     {_POLICY: NodeLoss.AT_MOST_ONE},
     {_POLICY: NodeLoss.AT_MOST_ONE, _LEASE: "10s"},
     {_DELAY: "0s"},
+    {_POLICY: NodeLoss.REPLACE},
 )
 _FOR_SERVICES: Final[Sequence[dict[str, str]]] = (
     *_FOR_JOBS,

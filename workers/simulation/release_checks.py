@@ -96,12 +96,15 @@ def check_dependencies(cluster: ClusterModel, task: api.Task) -> Violations:
 
 
 def check_start(cluster: ClusterModel, task: api.Task) -> Violations:
-    """Check that the first task in a slot of a scheduled run starts with the job's spec."""
+    """Check that the first task of a scheduled run starts with the job's spec."""
     service = cluster.services.get(task.service_id)
     if service is None or not runs.has_schedule(service) or tasks.is_failure_hook(task):
         return
-    # The task that it retries may have been reaped.
-    is_retry = TaskLabel.RESTART_ATTEMPT.is_set(task) or cluster.slot_peers(task)
+    # The ledger checks the run's later tasks. The task that one retries may have been reaped.
+    has_begun = TaskLabel.RESTART_ATTEMPT.is_set(task) or any(
+        other.id != task.id and other.job_iteration == task.job_iteration
+        for other in cluster.find_service(service.spec.annotations.name)[1]
+    )
     started = api.ServiceSpec(annotations=task.service_annotations, task=task.spec)
     current = api.ServiceSpec(annotations=service.spec.annotations, task=service.spec.task)
     is_stale = _definition(started, Scope.PROCESS) != _definition(current, Scope.PROCESS)
@@ -109,10 +112,8 @@ def check_start(cluster: ClusterModel, task: api.Task) -> Violations:
     is_migrating = not all(
         cluster.is_met(name, Condition.COMPLETED) for name in dependencies.awaited([service])
     )
-    if (
-        coverage.applies("run-spec", {"retry": is_retry, "during a migration": is_migrating})
-        and is_stale
-    ):
+    exemptions = {"run has begun": has_begun, "during a migration": is_migrating}
+    if coverage.applies("run-spec", exemptions) and is_stale:
         yield "run-spec", f"{describe_task(task)} starts with an earlier spec"
 
 

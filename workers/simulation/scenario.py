@@ -33,6 +33,7 @@ from workers.simulation.engine import Workload
 from workers.simulation.faults import KINDS, Faults
 from workers.simulation.host import Host
 from workers.simulation.leader import ComponentFactory, SimulatedManager
+from workers.simulation.ledger import Ledger
 from workers.simulation.loop import StuckError, VirtualLoop
 from workers.simulation.monitor import Monitor
 from workers.simulation.network import Network, NetworkConditions
@@ -169,9 +170,8 @@ class Scenario:
             rng=rng,
         )
         hosts = {node.id: make_host(node) for node in nodes}
-        jobs = migration_checks.JobProcesses(checker.cluster)
         for host in hosts.values():
-            host.engine.on_start = partial(_check_overlap, checker, hosts, jobs, host)
+            host.engine.on_start = partial(_check_start, checker, hosts, manager.ledger, host)
         start_time = self._make_rng("moment").choice(START_TIMES)
         for clock in (manager.clock, *(host.clock for host in hosts.values())):
             clock.offset = start_time - START
@@ -266,7 +266,7 @@ class Scenario:
 
     async def _wait_converged(self, faults: Faults, checker: Checker) -> Violation | None:
         deadline, clock = self._loop.time() + CONVERGENCE_TIMEOUT, faults.manager.clock
-        since = clock.now()
+        since, due_times = clock.now(), faults.manager.ledger.due_times
         differences: list[str] = []
         while self._loop.time() < deadline:
             await asyncio.sleep(_POLL_SECONDS)
@@ -281,9 +281,7 @@ class Scenario:
                 *(node_loss.find_differences(store.view()) if store is not None else ()),
                 *(deployment_checks.find_unfinished(store.view()) if store is not None else ()),
                 *(finding.message for finding in self._monitor.findings),
-                *convergence.check_scheduled_jobs(
-                    checker.cluster, clock.now(), since, self._loop.time()
-                ),
+                *convergence.check_scheduled_jobs(checker.cluster, due_times, since),
             ]
             if checker.is_restored:  # The nodes must still get the time to act on it.
                 differences = ["restored"] if clock.now() < since + _RESTORE_SECONDS else []
@@ -296,19 +294,15 @@ class Scenario:
         return Violation("converged", "; ".join(differences), self._loop.time())
 
 
-def _check_overlap(
-    checker: Checker,
-    hosts: dict[str, Host],
-    jobs: migration_checks.JobProcesses,
-    own: Host,
-    task: api.Task,
+def _check_start(
+    checker: Checker, hosts: dict[str, Host], ledger: Ledger, own: Host, task: api.Task
 ) -> None:
     engines = (host.engine for host in hosts.values())
     running = (engine.processes[task_id] for engine in engines for task_id in engine.running)
     process = own.engine.processes[task.id]  # a removed host that boots again is not in `hosts`
     for violation in (
         *node_loss.check_start(checker.cluster, task, running),
-        *jobs.check_start(process),
+        *ledger.append(process),
     ):
         checker.report_violation(*violation)
 

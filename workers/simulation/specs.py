@@ -119,7 +119,7 @@ def change(rng: Random, spec: api.ServiceSpec, inventory: Inventory) -> None:
     if mode == "replicated" and _flip(rng, 0.3):
         spec.annotations.labels[options.OPTIONS["pin"].label] = "true"
     node_loss.choose_policy(rng, spec)
-    spec.task.CopyFrom(_task_spec(rng, list(inventory.networks.values()), job=mode.endswith("job")))
+    spec.task.CopyFrom(_task_spec(rng, list(inventory.networks.values())))
     if mode == "replicated" and _flip(rng, 0.3):
         spec.annotations.labels[options.OPTIONS["auto_rebalance"].label] = "true"
     if int(spec.task.container.command[1]) % 4 == 0 and CRON not in spec.annotations.labels:
@@ -193,7 +193,7 @@ def new_network(rng: Random, name: str) -> api.NetworkSpec:
     return spec
 
 
-def _task_spec(rng: Random, networks: Sequence[str], *, job: bool) -> api.TaskSpec:
+def _task_spec(rng: Random, networks: Sequence[str]) -> api.TaskSpec:
     variant = rng.randrange(1000)
     task = api.TaskSpec(container=api.ContainerSpec(image="host", command=["serve", str(variant)]))
     if variant % 3 == 0:
@@ -208,7 +208,7 @@ def _task_spec(rng: Random, networks: Sequence[str], *, job: bool) -> api.TaskSp
         task.placement.max_replicas = rng.choice((1, 2))
     _reserve(task.resources.reservations, rng)
     if _flip(rng, 0.7):
-        task.restart.CopyFrom(_restart_policy(rng, job=job))
+        task.restart.CopyFrom(_restart_policy(rng))
     if _flip(rng, 0.1):
         task.force_update = rng.randrange(3)
     return task
@@ -237,9 +237,9 @@ def _reserve(reservations: Any, rng: Random) -> None:
         reservations.generic.append(resources.discrete(kind, 1))
 
 
-def _restart_policy(rng: Random, *, job: bool) -> api.RestartPolicy:
+def _restart_policy(rng: Random) -> api.RestartPolicy:
     conditions = [_Condition.ANY, _Condition.ANY, _Condition.ON_FAILURE, _Condition.NONE]
-    policy = api.RestartPolicy(condition=rng.choice(conditions[:3] if job else conditions))
+    policy = api.RestartPolicy(condition=rng.choice(conditions))
     if _flip(rng, 0.8):
         policy.delay.CopyFrom(times.duration(rng.choice((0, 0, 0.5, 2))))
     if _flip(rng, 0.3):

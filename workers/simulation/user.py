@@ -101,6 +101,10 @@ class User:
         if (control := self._control()) is not None:
             await self._try(self._remove, control, service)
 
+    async def roll_back(self, service: api.Service) -> None:
+        if (control := self._control()) is not None:
+            await self._try(self._roll_back, control, service)
+
     async def create_secret(self, name: str) -> None:
         if (control := self._control()) is not None:
             spec = api.SecretSpec(annotations=api.Annotations(name=name), data=name.encode())
@@ -233,6 +237,8 @@ class User:
         self._trace(f"user: updates {_describe(spec)}")
 
     async def _roll_back(self, control: ControlServicer, service: api.Service) -> None:
+        current = await control.GetService(api.GetServiceRequest(service_id=service.id), None)
+        service = current.service
         request = api.UpdateServiceRequest(
             service_id=service.id,
             service_version=service.meta.version,

@@ -6,7 +6,6 @@ from random import Random
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.protos import revisions_pb2 as messages
-from swarmd.rules.jobs import runs
 from swarmd.rules.settings import options
 from tests.unit.pairs import samples
 from workers.manager.control.releases import ReleasesApi

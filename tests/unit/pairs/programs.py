@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from functools import partial
 from random import Random
 
 from swarmd import api
@@ -21,7 +22,8 @@ MODES = ("replicated", "global", "replicated_job", "global_job")
 
 
 def simulate(script):
-    assert Programs(None, script).run().violation is None
+    violation = Programs(None, script).run().violation
+    assert violation is None, violation
 
 
 class Programs(Cluster):
@@ -37,11 +39,12 @@ class Programs(Cluster):
         self.manager.start()
         for host in faults.hosts.values():
             host.start()
-            host.engine.on_start = self._count
+            host.engine.on_start = partial(self._count, host.engine.on_start)
         await asyncio.sleep(3)
         await self._script(self)
 
-    def _count(self, task):
+    def _count(self, check, task):
+        check(task)
         self.starts[task.service_annotations.name] += 1
         self.started_at[task.service_annotations.name] = asyncio.get_running_loop().time()
 
