@@ -12,12 +12,13 @@ from typing import NamedTuple
 import pytest
 
 from swarmd import api
-from swarmd.api import conditions, tasks
+from swarmd.api import conditions, tasks, times
 from swarmd.api.conditions import StopReason
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.task_labels import StartReason, TaskLabel
-from swarmd.rules.jobs import calendars, runs
-from swarmd.rules.lifecycle import breakers, node_loss
+from swarmd.rules.jobs import calendars, due_times, runs
+from swarmd.rules.jobs import outcomes as job_outcomes
+from swarmd.rules.lifecycle import breakers, dependencies, node_loss, task_restarts
 from swarmd.rules.networking import endpoints
 from swarmd.rules.releases import deployments
 from swarmd.store import WriteTx, by, takeover
@@ -39,7 +40,7 @@ from workers.manager.common.placement import (
     loss_policy,
     unfinished_updates,
 )
-from workers.manager.control import restore, service_writes, services
+from workers.manager.control import job_changes, restore, services
 from workers.manager.deployments import (
     changes,
     excuses,
@@ -54,7 +55,6 @@ from workers.manager.features.data import inventory, move_steps
 from workers.manager.features.maintenance import forecast, rebalance
 from workers.manager.orchestrators import (
     job_plan,
-    jobs,
     move_plan,
     new_task,
     reaper,
@@ -68,8 +68,10 @@ from workers.manager.orchestrators.replica_restarts import breaker_rules, govern
 from workers.manager.reports import states as cache
 from workers.manager.reports.alerts import outages as alert_outages
 from workers.manager.scheduler import filters
+from workers.simulation import deployer, migrator, specs
 from workers.simulation import node_loss as simulated
-from workers.simulation import specs
+from workers.simulation.engine import Behaviour, Workload
+from workers.simulation.faults import KINDS
 from workers.simulation.guard import SimulatedGuard
 from workers.simulation.invariants import DESCRIPTIONS
 from workers.simulation.model import ClusterModel
@@ -128,6 +130,13 @@ def use_frequent_jobs(patch, *, has_dependency=False):
     patch.setattr(User, "_scale", User._update)
 
 
+def use_working_releases(patch, timeout):
+    """Let a deployment fail only by exceeding this timeout."""
+    patch.setattr(Workload, "apply_outage", lambda self, process: None)
+    patch.setattr(deployer, "_TIMEOUTS", [timeout])
+    patch.setattr(deployer, "_PATIENCE_SECONDS", [30])
+
+
 # --- store and dispatcher
 
 
@@ -154,7 +163,7 @@ def store_that_does_not_write_nodes(patch):
     patch.setattr(WriteTx, "_serialize_changes", serialize_others)
 
 
-@caught_by("forward", "network", seed=1)
+@caught_by("forward", "network", seed=3)
 def dispatcher_that_accepts_stale_states(patch):
     def apply_any(task, status, manager_id, now):
         task.status.CopyFrom(status)
@@ -181,7 +190,7 @@ def dispatcher_that_omits_secrets(patch):
     patch.setattr(assignments, "dependencies", lambda task: ())
 
 
-@caught_by("converged", "full-disk", seed=5)
+@caught_by("converged", "full-disk", seed=13)
 def dispatcher_that_drops_a_status_on_a_full_disk(patch):
     patch.setattr(status_updates.StatusUpdates, "_requeue", lambda self, batch: None)
 
@@ -210,7 +219,7 @@ def scheduler_that_ignores_host_ports(patch):
     patch.setattr(filters, "_host_ports", lambda demand: None)
 
 
-@caught_by("max-replicas", seed=30)
+@caught_by("max-replicas", seed=46)
 def scheduler_that_ignores_the_replica_limit(patch):
     patch.setattr(filters, "_max_replicas", lambda demand: None)
 
@@ -301,7 +310,7 @@ def unhealthy_task_that_keeps_its_traffic(patch):
     patch.setattr(RoutingMesh, "drain", drain_others)
 
 
-@caught_by("unhealthy", "hung-program", seed=0)
+@caught_by("unhealthy", "hung-program", seed=1)
 def option_update_that_erases_a_failure(patch):
     """As in 0.4.0, the update cancels the stop, and then only the exit code counts."""
     update, raise_for_exit = TaskManager.update, SupervisorController._raise_for_exit
@@ -351,7 +360,7 @@ def agent_that_starts_with_an_empty_cluster(patch):
     patch.setattr(routing.Routing, "__init__", start_empty)
 
 
-@caught_by("rules", seed=0)
+@caught_by("rules", seed=1)
 def mesh_that_uses_only_one_other_node(patch):
     def keep_first(ports, unreachable):
         return tuple(replace(port, remote_nodes=port.remote_nodes[:1]) for port in ports)
@@ -413,12 +422,12 @@ def scaling_that_resumes_a_paused_update(patch):
     patch.setattr(unfinished_updates, "is_unfinished", lambda tx, service, now: False)
 
 
-@caught_by("stays-paused", "bad-release", seed=30)
+@caught_by("stays-paused", "bad-release", seed=45)
 def scaling_that_adds_replicas_of_a_paused_update(patch):
     patch.setattr(versions, "_of_unreached", lambda case: None)
 
 
-@caught_by("waits", seed=7)
+@caught_by("waits", seed=54)
 def task_that_ignores_dependencies(patch):
     patch.setattr(start_order, "_unmet", lambda tx, service: {})
 
@@ -438,29 +447,94 @@ def new_release_that_counts_as_a_restart(patch):
 
 @caught_by("job", "tasks", seed=38, nodes=5, services=5)
 def job_that_ignores_max_concurrent(patch):
-    patch.setattr(job_plan, "_is_active", lambda task: False)
+    patch.setattr(job_plan, "is_unfinished", lambda task: False)
 
 
-@caught_by("runs", seed=3)
+def job_error(invariant, seed):
+    return caught_by(invariant, "jobs", seed=seed, seconds=30, nodes=2, services=1)
+
+
+@caught_by("caused", seed=0, services=1)
 def leader_that_ignores_the_last_run(patch):
-    patch.setattr(runs, "_processed_until", lambda service: service.meta.created_at.ToSeconds())
+    use_frequent_jobs(patch)
+    patch.setattr(due_times, "_processed_until", lambda job: job.meta.created_at.ToSeconds())
+    patch.setattr(due_times, "find_not_run", lambda *_: iter(()))  # It would never advance.
 
 
-@caught_by("runs", seed=3)
+@job_error("caused", seed=0)
 def cron_parser_that_halves_intervals(patch):
+    patch.setattr(calendars, "read", calendars.read.__wrapped__)  # Its cache outlives the test.
     patch.setattr(calendars, "_parse_interval", lambda text: lambda moment: moment + 5)
 
 
-@caught_by("converged", seed=3)
+@job_error("caused", seed=0)
+def removed_schedule_that_runs_the_job(patch):
+    patch.setattr(runs, "is_scheduled", runs.has_schedule)
+
+
+@job_error("caused", seed=0)
+def change_that_runs_a_scheduled_job(patch):
+    def run(tx, service, old):
+        runs.begin(service, runs.Run.REQUEST, times.seconds(old.meta.updated_at), 1)
+
+    patch.setattr(job_changes, "_renew_waiting_run", run)
+
+
+@job_error("caused", seed=6)
+def rollback_that_repeats_a_job(patch):
+    patch.setattr(dependencies, "skips_rollbacks", lambda *_: False)
+
+
+@job_error("once", seed=1)
+def run_that_starts_over_after_a_boot(patch):
+    patch.setattr(runs, "repeats_interrupted", lambda service: True)
+
+
+@caught_by("once", "migration", "node-crash", seed=6, nodes=1, services=1)
+def awaited_service_that_starts_over_after_a_boot(patch):
+    patch.setattr(migrator, "_PAUSE_SECONDS", [1])
+    patch.setattr(exclusive, "_is_awaited_service", lambda tx, service: False)
+
+
+@job_error("once", seed=0)
+def retries_that_are_not_counted(patch):
+    patch.setattr(Workload, "choose_behaviour", lambda *_: Behaviour(runs_for=1.0, exits_with=1))
+    patch.setattr(restart_policy, "_attempts", lambda task, slot: 0)
+
+
+@caught_by("runs", seed=0, services=1)
+def due_time_that_is_skipped_silently(patch):
+    use_frequent_jobs(patch)
+    patch.setattr(Workload, "choose_behaviour", lambda *_: Behaviour(runs_for=7.0))
+    patch.setattr(runs, "add_not_run", lambda service, entry: None)
+
+
+@caught_by("runs", seed=0, services=1)
+def run_that_starts_late(patch):
+    use_frequent_jobs(patch)
+    patch.setattr(run_plan.RunPlan, "wake_at", lambda self: self.now + 20)
+
+
+@job_error("reported", seed=2)
+def interrupted_run_that_counts_as_a_success(patch):
+    find_result = job_outcomes.find_result
+
+    def succeed(*args):
+        return find_result(*args) and runs.Run(outcome=runs.Run.SUCCEEDED)
+
+    patch.setattr(job_outcomes, "find_result", succeed)
+
+
+@caught_by("converged", seed=0, services=1)
 def schedule_that_never_triggers(patch):
-    patch.setattr(run_plan, "step", lambda *args: None)
+    use_frequent_jobs(patch)
+    patch.setattr(run_plan.RunPlan, "step", lambda self: None)
 
 
-@caught_by("run-spec", seed=2, services=2)
+@caught_by("run-spec", seed=3, services=2)
 def update_that_leaves_a_waiting_run_alone(patch):
     use_frequent_jobs(patch, has_dependency=True)
-    patch.setattr(service_writes, "_delete_waiting_tasks", lambda tx, service, old: None)
-    patch.setattr(jobs, "_waits_with_old_spec", lambda tx, service, task: False)
+    patch.setattr(job_changes, "_renew_waiting_run", lambda tx, service, old: None)
 
 
 # --- moves and node loss
@@ -529,17 +603,17 @@ def deployment_that_does_not_wait(patch):
     patch.setattr(status_cache, "get_status", lambda *_: None)
 
 
-@deployment_error("rolled-back", seed=47)
+@deployment_error("rolled-back", seed=48)
 def rollback_that_keeps_the_new_replica_counts(patch):
     patch.setattr(restore, "_with_state", lambda spec, target: spec)
 
 
-@deployment_error("good-target", seed=3)
+@deployment_error("good-target", seed=11)
 def rollback_that_ignores_outcomes(patch):
     patch.setattr(stack_history, "has_failed", lambda revision: False)
 
 
-@deployment_error("retained", seed=0)
+@deployment_error("retained", seed=8)
 def history_that_keeps_only_the_latest_revisions(patch):
     def trim(_tx, history):
         del history.revisions[:-2]
@@ -547,7 +621,7 @@ def history_that_keeps_only_the_latest_revisions(patch):
     patch.setattr(stack_history, "trim", trim)
 
 
-@deployment_error("final", seed=2)
+@deployment_error("final", seed=3)
 def runner_that_continues_a_cancelled_deployment(patch):
     ended = (Deployment.SUCCEEDED, Deployment.FAILED, Deployment.ROLLED_BACK)
     patch.setattr(deployments, "is_active", lambda deployment: deployment.state not in ended)
@@ -558,24 +632,32 @@ def failure_that_lets_the_rollout_continue(patch):
     patch.setattr(halting.Halt, "apply", lambda self: True)
 
 
-@deployment_error("stays-failed", seed=2)
+@deployment_error("stays-failed", seed=1)
 def recovery_that_rewrites_the_history(patch):
+    use_working_releases(patch, timeout=5)
     patch.setattr(stack_history, "add_recovery", lambda history, note: None)
 
 
-@deployment_error("safe-rollback", seed=1)
+@deployment_error("safe-rollback", seed=13)
 def rejection_that_is_not_recorded(patch):
     patch.setattr(outcomes, "mark_attempt", lambda tx, stack, failed: None)
 
 
-@deployment_error("rotated", seed=16)
+@deployment_error("rotated", seed=21)
 def rollback_that_silently_restores_a_secret(patch):
     patch.setattr(secret_rotation, "keep", lambda tx, revision, current: revision)
     patch.setattr(secret_rotation, "describe", lambda *_: [])
 
 
-@caught_by("hotfix", "deployments", "partition", seed=136, nodes=2, services=1)
+@caught_by("hotfix", "deployments", "partition", seed=0, nodes=2, services=1)
 def deployment_that_waits_for_an_unrelated_host(patch):
+    async def cut_off_archive(faults):
+        for process in faults.processes():
+            if process.task.service_annotations.name == "shop_archive":
+                faults.hosts[process.task.node_id].link.cut(up=True, down=True)
+
+    use_working_releases(patch, timeout=15)
+    patch.setitem(KINDS, "partition", cut_off_archive)
     patch.setattr(excuses, "is_bystander", lambda deployment, member: False)
 
 
@@ -584,19 +666,22 @@ def deployment_that_never_ends(patch):
     patch.setattr(tracking.Tracker, "decide", lambda *_: None)
 
 
-@deployment_error("migrated", seed=0)
+@deployment_error("migrated", seed=36)
 def working_release_that_waits_for_a_later_migration(patch):
     patch.setattr(migrations, "working_revision", lambda *_: None)
 
 
-@caught_by("job-overlap", "deployments", "job-partition", seed=8, seconds=15, services=1)
-def migration_that_is_replaced_like_any_task(patch):
+@caught_by("job-overlap", "job-partition", seed=0, seconds=20, services=1)
+def run_that_overlaps_one_on_a_lost_node(patch):
+    use_frequent_jobs(patch)
+    patch.setattr(Workload, "choose_behaviour", lambda *_: Behaviour(runs_for=40.0))
     patch.setattr(exclusive, "is_exclusive", lambda *_: False)
 
 
-@caught_by("migrates-once", "deployments", "job-partition", seed=3, seconds=15, services=1)
-def migration_that_is_retried_after_an_unknown_outcome(patch):
-    patch.setattr(node_loss, "is_unresolved_migration", lambda _: False)
+@caught_by("once", "job-partition", seed=2, seconds=20, services=1)
+def run_that_is_retried_after_an_unknown_outcome(patch):
+    use_frequent_jobs(patch)
+    patch.setattr(task_restarts, "is_cut_short", lambda _: False)
 
 
 @caught_by("data", "data", seed=4, services=1)
@@ -622,7 +707,7 @@ def wiped_directory_that_is_created_again(patch):
     patch.setattr(Directory, "_find_loss", lambda *_: "")
 
 
-@caught_by("data", "data", seed=7, services=1)
+@caught_by("data", "data", seed=15, services=1)
 def restored_cluster_that_trusts_its_backup(patch):
     patch.setattr(takeover, "_distrust_data", lambda *_: None)
 
@@ -647,7 +732,7 @@ def state_that_is_not_computed_again(patch):
     patch.setattr(cache, "_has_changed", lambda old, new: old.service is not new.service)
 
 
-@caught_by("alerts", "drain", seed=0)
+@caught_by("alerts", "drain", seed=4)
 def waiting_replica_that_sends_no_alert(patch):
     patch.setattr(alert_outages, "_delays", lambda summary: ())
 
