@@ -94,7 +94,7 @@ def restart(ctx: click.Context, /, names: tuple[str, ...], **values: Any) -> Non
     """Restart programs, or restart swarmd
 
     NAME is a stack, a service, a replica or `all`. A stopped program that you name starts, and a
-    job that you name runs. If that job's schedule is stopped, the schedule only resumes.
+    job that you name runs. If that job is stopped, its schedule also resumes.
 
     Without a name, the node restarts with its saved options and with the version of this command,
     which completes an upgrade. Its programs keep running.

@@ -114,7 +114,7 @@ def restart(names: tuple[str, ...], timeout_seconds: float | None) -> None:
     """Restart programs
 
     NAME is a stack, a service, a replica or `all`. A stopped program that you name starts, and a
-    job that you name runs. If that job's schedule is stopped, the schedule only resumes.
+    job that you name runs. If that job is stopped, its schedule also resumes.
     """
     run("restart", names, timeout_seconds)
 

@@ -108,7 +108,7 @@ def evaluate(
     elif breaker_reasons:
         verdict, is_final, reasons = Verdict.FAILED, True, (*breaker_reasons, *reasons)
         failed_task = failed_task or _last_failure(service_tasks)
-    elif services.update_in_progress(service):
+    elif services.update_in_progress(service) and not services.is_job(service):
         verdict = Verdict.WAITING  # the manager enforces the update's failure threshold
     elif runs.was_interrupted(service):
         verdict, is_final, reasons = Verdict.FAILED, True, (describe_failure(service),)

@@ -340,3 +340,13 @@ async def test_repeated_first_deployment_runs_its_interrupted_migration(plane, l
     plane.slow.clear()
     await succeed(plane, first, web)
     assert [("migrate", 1)] * 2 == ledger
+
+
+async def test_wait_for_the_rollback_of_a_single_job_ends(plane, ledger):
+    for version in (1, 2):
+        await plane.apply(job(version))
+    request = plane._request(plane.service("bill"), job(2))
+    request.rollback = request.PREVIOUS
+    await plane.control.UpdateService(request, None)
+    wait = await plane.finish(await plane.begin_wait(Deployment.RESTORE, "bill"))
+    assert (Deployment.SUCCEEDED, [("bill", 1), ("bill", 2)]) == (wait.state, ledger)
