@@ -30,4 +30,8 @@ def summary():
         for part in run_many(Plan(faults=("tasks",), seconds=30), seeds=6, jobs=2):
             assert [] == part.violations
             total.transitions.update(part.transitions)
+        # The same applies to the failures of deployments.
+        for part in run_many(Plan(faults=("deployments",), seconds=30), seeds=4, jobs=2):
+            assert [] == part.violations
+            total.checks.update(part.checks)
     return total

@@ -15,6 +15,7 @@ from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import dependencies, task_restarts
 from swarmd.rules.releases import canaries
 from swarmd.rules.runtime import replica_data
+from workers.manager.common.placement import fit
 from workers.manager.common.placement.dirty import is_dirty
 from workers.simulation import coverage, maintenance, model, timetable
 from workers.simulation.invariants import describe_task
@@ -113,9 +114,9 @@ def check_scheduled_jobs(
     for job in filter(runs.is_scheduled, cluster.services.values()):
         name = job.spec.annotations.name
         service_tasks = [task for task in cluster.tasks.values() if task.service_id == job.id]
-        if _has_unmet_dependency(cluster, job) or any(
-            _is_blocked(cluster, task) for task in service_tasks
-        ):
+        has_node = any(fit.accepts_updates(job.spec.task, node) for node in cluster.nodes.values())
+        is_blocked = any(_is_blocked(cluster, task) for task in service_tasks)
+        if is_blocked or _has_unmet_dependency(cluster, job) or not has_node:
             coverage.exempt("converged", "run is blocked")
             continue
         is_old = (runs.last(job) or runs.Run()).started_at <= since
