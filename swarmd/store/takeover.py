@@ -23,6 +23,7 @@ from swarmd import api
 from swarmd.api import nodes, tasks, times
 from swarmd.api.nodes import manager_node
 from swarmd.api.protos.data_pb2 import DataStamp, ReplicaData
+from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.node_loss_pb2 import Lease
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.protos.revisions_pb2 import Revision
@@ -166,6 +167,9 @@ def _skip_runs(tx: _Transaction, now: float) -> list[str]:
             tx.put(kind, obj)
             if obj is service:
                 names.append(service.spec.annotations.name)
+    for operation in tx.find(Deployment):  # A restart of a scheduled job waits for its active run.
+        if operation.action == operation.RESTART and operation.state == operation.RUNNING:
+            tx.delete("deployment", operation.id)
     return sorted(names)
 
 

@@ -345,9 +345,12 @@ class StackHistory(_message.Message):
         REPLICAS_FIELD_NUMBER: _builtins.int
         STOPPED_FIELD_NUMBER: _builtins.int
         HAD_SCHEDULE_FIELD_NUMBER: _builtins.int
+        COMPLETED_FIELD_NUMBER: _builtins.int
         replicas: _builtins.int
         stopped: _builtins.bool
         had_schedule: _builtins.bool
+        completed: _builtins.bytes
+        """The digest of a completed job that a rollback has removed. The same job does not run again."""
         @_builtins.property
         def pins(self) -> _containers.ScalarMap[_builtins.int, _builtins.str]:
             """Node IDs, by slot."""
@@ -359,10 +362,11 @@ class StackHistory(_message.Message):
             replicas: _builtins.int = ...,
             stopped: _builtins.bool = ...,
             had_schedule: _builtins.bool = ...,
+            completed: _builtins.bytes = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["had_schedule", b"had_schedule", "pins", b"pins", "replicas", b"replicas", "stopped", b"stopped"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["completed", b"completed", "had_schedule", b"had_schedule", "pins", b"pins", "replicas", b"replicas", "stopped", b"stopped"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -26,11 +26,7 @@ def to_stop(
 
 def describe_completed(service: api.Service) -> str:
     """Return the text that follows the name of a service for which `to_start` has no spec."""
-    name = service.spec.annotations.name
-    command = (
-        f"swarmctl service run {name}" if services.is_job(service) else f"swarmd restart {name}"
-    )
-    return f"has already completed: `{command}` runs it again"
+    return f"has already completed: `swarmd restart {service.spec.annotations.name}` runs it again"
 
 
 def to_start(

@@ -6,6 +6,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import tasks, times
+from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.node_loss_pb2 import Lease
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.ctl.commands.service.flags.service_mode import set_mode
@@ -20,6 +21,7 @@ from workers.manager.orchestrators.replica_restarts import restart_policy
 NOW = 1_800_000_000.0
 MANAGER, WORKER = api.NodeRole.MANAGER, api.NodeRole.WORKER
 KINDS = {
+    Deployment: "deployment",
     api.Cluster: "cluster",
     api.Node: "node",
     api.Task: "task",
@@ -252,3 +254,9 @@ def test_manual_script_that_was_running_is_not_repeated(condition):
     ended = get_objects(result, api.Task)[task.id]
     assert restart_policy.should_restart(ended, [ended]) == (condition == api.RestartPolicy.ANY)
     assert result.skipped == []
+
+
+def test_restart_that_was_waiting_in_the_backup_is_discarded():
+    waiting = Deployment(id="restart", action=Deployment.RESTART, state=Deployment.RUNNING)
+    result = restore(builders.cluster(), manager("old"), waiting)
+    assert "restart" not in {row.id for row in result.store.rows}

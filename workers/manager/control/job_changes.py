@@ -18,7 +18,7 @@ from swarmd.rules.releases import revisions
 from swarmd.rules.replicas import failures
 from swarmd.rules.settings import kinds, options
 from swarmd.store import ReadTx, WriteTx, by
-from workers.manager.common.history import job_runs, recording
+from workers.manager.common.history import job_runs, migrations, recording, stack_history
 from workers.manager.common.placement import exclusive, unfinished_updates
 
 _TIMING_LABELS: Final = (labels.CRON, labels.CRON_TIMEZONE, labels.CRON_PAUSED)
@@ -30,6 +30,16 @@ def initialize(service: api.Service, now: float, *, is_restored: bool = False) -
     runs.publish(service)
     if not (is_restored or runs.is_scheduled(service) or runs.is_disabled(service.spec)):
         runs.begin(service, Run.DEPLOYMENT, now, 1)
+
+
+def skip_if_completed(tx: ReadTx, service: api.Service, now: float) -> None:
+    """Create a job as finished if the same one had completed before a rollback removed it."""
+    history = tx.stack_histories.get(stack_history.history_id(stack_history.stack_of(service.spec)))
+    removed = history.removed.get(service.spec.annotations.name) if history else None
+    if removed and removed.completed == revisions.digest(service.spec):
+        del service.runs.entries[:]
+        migrations.mark_restored(service)
+        after_restore(tx, service, now)
 
 
 def carry_over(tx: WriteTx, service: api.Service, old: api.Service, now: float) -> None:
@@ -129,7 +139,8 @@ def after_restore(tx: ReadTx, service: api.Service, now: float) -> None:
         return
     service.runs.is_failing = False
     entry = Run(cause=Run.DEPLOYMENT, outcome=Run.SKIPPED, due_at=now, revision=revision)
-    entry.reason = "a rollback does not repeat it"
+    has_completed = dependencies.is_restored(service)
+    entry.reason = "it had already completed" if has_completed else "a rollback does not repeat it"
     runs.add_not_run(service, entry)
 
 

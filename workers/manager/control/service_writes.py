@@ -118,6 +118,8 @@ def recreate(
     """Create a service as part of a larger change to its stack."""
     now = times.seconds(note.time)
     service = new_service(spec, now, rng, is_restored=note.cause in recording.ROLLBACKS)
+    if services.is_job(service) and note.cause not in recording.ROLLBACKS:
+        job_changes.skip_if_completed(tx, service, now)
     service.origin.CopyFrom(note.origin)
     if scale is not None:
         service.deployed_scale.CopyFrom(scale)

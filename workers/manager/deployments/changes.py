@@ -86,6 +86,9 @@ def apply_pending(
                 if service and spec and is_needed_again(tx, service, specs):
                     _forget_schedule(tx, service.id)
                 _apply(tx, member, spec, note, rng)
+            created = tx.services.get(member.service_id) if service is None else None
+            if created and dependencies.is_skipped(created):
+                deployment.warnings.append(f"{member.name} {switching.describe_completed(created)}")
 
 
 def is_needed_again(tx: ReadTx, service: api.Service, specs: Mapping[str, api.ServiceSpec]) -> bool:
@@ -223,11 +226,25 @@ def _stop_or_start(tx: ReadTx, member: Member, service: api.Service) -> api.Serv
     member.remark = "is not stopped"
     if not member.is_named and _is_abandoned_migration(tx, service):
         return None
+    if not member.is_named and _is_partly_done(tx, service):
+        member.remark = (
+            f"stays stopped: its run was cancelled, and `swarmd start {member.name}` repeats it"
+        )
+        return None
     spec = switching.to_start(service, current, is_awaited=is_awaited, is_named=member.is_named)
     if spec is None and member.is_named:
         member.remark = switching.describe_completed(service)
     is_down = manual_starts.find_down(tx, service) or switching.is_starting(service, current)
     return spec if is_down or spec != service.spec else None
+
+
+def _is_partly_done(tx: ReadTx, service: api.Service) -> bool:
+    """Return whether a start would repeat a cancelled run that nothing else needs."""
+    run = runs.last(service)
+    if run is None or run.outcome != run.CANCELLED or not run.attempts:
+        return False
+    is_one_off = not (runs.is_scheduled(service) or runs.repeats_interrupted(service))
+    return is_one_off and not exclusive.awaiting(tx, service)
 
 
 def _is_abandoned_migration(tx: ReadTx, service: api.Service) -> bool:

@@ -6,6 +6,7 @@ from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.task_labels import StartReason, TaskLabel
+from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import dependencies, stopping
 from swarmd.rules.lifecycle.dependencies import Condition
 from swarmd.rules.releases import revisions
@@ -126,11 +127,12 @@ def blocking_dependencies(tx: ReadTx, service: api.Service, task: api.Task) -> l
     reason = TaskLabel.START_REASON.read(task)
     if reason is StartReason.RESTART:
         return []
-    if reason is not StartReason.RESUME:
-        return _unmet_for(tx, service, task)
-    if task.status.state < api.TaskState.READY:
+    may_follow_outage = reason is StartReason.RESUME or (task.id and runs.has_schedule(service))
+    if may_follow_outage and task.status.state < api.TaskState.READY:
         # Until the node is back, the stored state of its other tasks may be out of date.
         return list(dependencies.read(service.spec))
+    if reason is not StartReason.RESUME:
+        return _unmet_for(tx, service, task)
     return [
         dependency.spec.annotations.name
         for dependency, condition in _needed_to_resume(tx, service)

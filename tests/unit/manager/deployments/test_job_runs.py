@@ -350,3 +350,37 @@ async def test_wait_for_the_rollback_of_a_single_job_ends(plane, ledger):
     await plane.control.UpdateService(request, None)
     wait = await plane.finish(await plane.begin_wait(Deployment.RESTORE, "bill"))
     assert (Deployment.SUCCEEDED, [("bill", 1), ("bill", 2)]) == (wait.state, ledger)
+
+
+async def test_job_that_completed_in_a_failed_deployment_is_not_repeated(plane, ledger):
+    await succeed(plane, member("web", 1))
+    plane.broken.add(("web", 2))
+    failed = await plane.run(job(), member("web", 2), rollback_on_failure=True)
+    assert Deployment.ROLLED_BACK == failed.state
+    (warning,) = (await succeed(plane, job(), member("web", 3))).warnings
+    assert warning.startswith("bill has already completed")
+    assert ([("bill", 1)], "complete: ") == (ledger, status(plane))
+
+
+async def test_start_of_a_stack_does_not_repeat_a_cancelled_run(plane, ledger):
+    plane.slow.add(("bill", 1))
+    await plane.apply(job())
+    await plane.apply(member("web", 1))
+    await succeed(plane, action=Deployment.STOP)
+    await succeed(plane, action=Deployment.START)
+    assert ([("bill", 1)], [1]) == (ledger, plane.versions())
+    await operate(plane, Deployment.START)
+    await plane.wait(5)
+    assert 2 == len(ledger)
+
+
+async def test_missed_run_waits_for_the_dependency_that_a_power_cut_has_ended(plane, ledger):
+    spec = job(1, "@every 60s")
+    spec.annotations.labels[labels.DEPENDS_ON] = "web=healthy"
+    await succeed(plane, member("web", 1), spec)
+    await plane.stop()
+    del plane.agents["a"]
+    await plane.wait(70)
+    await plane.start_leader()
+    (task,) = plane.tasks(plane.service("bill"))
+    assert State.READY == task.desired_state

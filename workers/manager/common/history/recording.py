@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from swarmd import api
-from swarmd.api import times
+from swarmd.api import services, times
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory, StackRevision
 from swarmd.rules import supervisor_programs
 from swarmd.rules.jobs import runs
@@ -16,7 +16,7 @@ from swarmd.rules.releases import canaries, revisions
 from swarmd.store import ReadTx, WriteTx, by
 from swarmd.store.transaction import MAX_BYTES
 from workers.manager.common.history import retention, service_history, stack_history, verdict
-from workers.manager.common.placement import affinity
+from workers.manager.common.placement import affinity, exclusive
 
 _MAX_STACK_BYTES: Final = 256 << 10
 _MAX_SERVICE_BYTES: Final = MAX_BYTES - 2 * _MAX_STACK_BYTES
@@ -167,7 +167,7 @@ def record_removal(tx: WriteTx, service: api.Service, note: RevisionNote) -> Non
         elif name:
             stack = pending.read(tx, name, note)
             _store_current(tx, service, note)
-            _remember_state(tx, stack, service)
+            _remember_state(tx, stack, service, note)
             stack_history.add_change(stack, service.spec.annotations.name, None, "removed", note)
             _remember_rejected(stack, service.spec, revisions.digest(service.spec), note)
         tx.services.delete(service.id)
@@ -210,7 +210,9 @@ def _remember_rejected(
         stack.rejected[name] = replaced
 
 
-def _remember_state(tx: ReadTx, stack: StackHistory, service: api.Service) -> None:
+def _remember_state(
+    tx: ReadTx, stack: StackHistory, service: api.Service, note: RevisionNote
+) -> None:
     is_stopped = stopping.is_stopped(service.spec) and not service.deployed_scale.held
     state = StackHistory.RemovedService(
         pins={affinity.slot_of(pin): pin.node_id for pin in tx.pins.find(by.service(service.id))},
@@ -218,6 +220,10 @@ def _remember_state(tx: ReadTx, stack: StackHistory, service: api.Service) -> No
         stopped=is_stopped or service_history.is_manual_run_over(tx, service),
         had_schedule=service.runs.had_schedule,
     )
+    is_one_off = services.is_job(service) and not exclusive.awaiting(tx, service)
+    is_undone = note.cause in ROLLBACKS and is_one_off and dependencies.skips_rollbacks(service)
+    if is_undone and _has_completed(tx, service):
+        state.completed = revisions.digest(service.spec)
     stack.removed[service.spec.annotations.name].CopyFrom(state)
 
 
