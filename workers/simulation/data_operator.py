@@ -78,6 +78,7 @@ class DataOperator:
         if self.rng.choice((True, False)):
             spec.task.container.healthcheck.test[:] = ["CMD", "/bin/check"]
             spec.task.container.healthcheck.interval.seconds = 3
+            spec.task.container.healthcheck.timeout.seconds = 1
         options.set_option(spec, options.OPTIONS["data_directory"], "true")
         if self.rng.choice((True, False, False)):
             options.set_option(spec, options.OPTIONS["node_loss"], "at-most-one")

@@ -55,6 +55,8 @@ def check_start(cluster: ClusterModel, task: api.Task, running: Iterable[Process
         # A task from before the option was set only counts if the manager knows that it may run.
         stored = cluster.tasks.get(other.id)
         is_older = stored is not None and stored.spec_version.index < task.spec_version.index
+        # A service that has just become a migration finishes its update in the usual order.
+        is_older = is_older and (tasks.belongs_to_job(task) or not TaskLabel.EXCLUSIVE.read(task))
         if node_loss.lease_seconds(other) or (stored and is_older and tasks.is_assigned(stored)):
             yield "at-most-one", f"{describe_task(task)} starts while {other.id[:6]} is running"
         else:

@@ -112,6 +112,8 @@ class DueTimes:
             yield "runs", f"{name} returns to {until}, although the clock has not"
 
     def _read(self, job: api.Service) -> _Progress:
+        if labels.CRON not in job.spec.annotations.labels:
+            return _Progress()  # A change that was not committed may have had the same version.
         return self._progress.get((job.id, job.meta.version.index), _Progress())
 
     def _has_clock_jumped(self) -> bool:
