@@ -208,7 +208,7 @@ class Halt:
         """Undo the deployment's change of a scheduled job, and return whether that worked."""
         current = service_history.read(self.tx, service)[-1]
         if current.note.origin.client != self.deployment.id:
-            return True
+            return runs.last(service) is not None  # Otherwise, it has started a job that was held.
         note = changes.new_note(self.deployment, RevisionNote.AUTOMATIC_ROLLBACK, self.now)
         note.restored = current.number - 1
         try:

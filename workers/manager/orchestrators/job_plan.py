@@ -102,7 +102,14 @@ def plan_global(tx: ReadTx, service: api.Service, job_tasks: Sequence[api.Task])
         if not fit.satisfies(service.spec.task, node):
             continue
         has_run = any(_is_occupied(grouped.get(key, [])) for key in (node.id, *pairs.aliases(node)))
-        if nodes.can_take_tasks(node) and not has_run and hosts.serves(tx, service, node):
+        # A run keeps its release, and with it the nodes that this release allows.
+        is_part = all(fit.satisfies(task.spec, node) for task in current[:1])
+        if (
+            is_part
+            and nodes.can_take_tasks(node)
+            and not has_run
+            and hosts.serves(tx, service, node)
+        ):
             plan.new_nodes.append(node.id)
         if not nodes.can_keep_tasks(node) and not resumes_on(node):
             _shut_down_slot(plan, grouped.get(node.id, []))

@@ -384,3 +384,24 @@ async def test_missed_run_waits_for_the_dependency_that_a_power_cut_has_ended(pl
     await plane.start_leader()
     (task,) = plane.tasks(plane.service("bill"))
     assert State.READY == task.desired_state
+
+
+async def test_new_schedule_stays_stopped_if_its_deployment_fails_twice(plane, ledger):
+    plane.broken.add(("web", 1))
+    for _ in range(2):
+        assert Deployment.FAILED == (await plane.run(member("web", 1), job(1, "@every 200s"))).state
+    await plane.wait(210)
+    assert [] == ledger
+
+
+async def test_global_run_keeps_the_nodes_of_its_release(plane, ledger):
+    first, second = job(1, "@every 60s"), job(2, "@every 60s")
+    first.task.placement.constraints.append("node.id==a")
+    for spec in (first, second):
+        spec.global_job.SetInParent()
+    await plane.connect("b")
+    plane.slow.add(("bill", 1))
+    await succeed(plane, first)
+    await plane.wait(60)
+    await succeed(plane, second)
+    assert [("bill", 1)] == ledger
