@@ -30,8 +30,11 @@ def summary():
         for part in run_many(Plan(faults=("tasks",), seconds=30), seeds=6, jobs=2):
             assert [] == part.violations
             total.transitions.update(part.transitions)
-        # The same applies to the failures of deployments.
-        for part in run_many(Plan(faults=("deployments",), seconds=30), seeds=4, jobs=2):
+        # They may also miss the rules of rollbacks, and restarts without a manager.
+        for part in (
+            *run_many(Plan(faults=("deployments",), seconds=30), seeds=4, jobs=2),
+            *run_many(Plan(faults=("isolated-crash",)), first=26, seeds=1, jobs=2),
+        ):
             assert [] == part.violations
             total.checks.update(part.checks)
     return total
