@@ -285,7 +285,7 @@ def read_kept(service: api.Annotations) -> Kept:
 
 
 def carry_over(spec: Spec, stored: Spec) -> None:
-    """Keep a client that lacks a default from deleting volumes, or replacing tasks for it."""
+    """Keep a client that lacks a default from deleting volumes, or replacing or retrying tasks."""
     if KEEP_VOLUMES.read(stored) == "true" and not KEEP_VOLUMES.read(spec):
         KEEP_VOLUMES.write(spec, "true")
     is_other_client = kept_by([stored]) and not kept_by([spec])
@@ -295,6 +295,10 @@ def carry_over(spec: Spec, stored: Spec) -> None:
         and not _UNBUFFERED.read(spec)
     ):
         _UNBUFFERED.write(spec, _IS_UNBUFFERED)
+    has_no_retries = _RESTART.read(stored) and not stored.task.restart.ByteSize()
+    is_job = services.is_job(api.Service(spec=spec))
+    if is_other_client and is_job and has_no_retries and not _RESTART.read(spec):
+        _RESTART.write(spec, "none")
 
 
 def apply_kept(spec: Spec, kept: Kept | None) -> list[Default]:

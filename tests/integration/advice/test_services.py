@@ -41,7 +41,7 @@ def test_stopped_service(node):
 def test_completed_job(node, tmp_path):
     runs = tmp_path / "runs"
     ctl(node, f"service create --name=job --mode=replicated-job host sh -c 'echo run >>{runs}'")
-    follow(node, ctl(node, "service start job"), "swarmctl service run")
+    follow(node, ctl(node, "service start job"), "swarmd restart")
     follow(node, refusal(node, "service restart job.0"), "swarmctl service run")
     assert runs.read_text().split() == ["run"] * 3
 
