@@ -303,9 +303,12 @@ def _is_blocked(cluster: ClusterModel, task: api.Task) -> bool:
         return any(cluster.free_addresses(config.target) <= 1 for config in task.spec.networks)
     if task.status.state != _PENDING or not model.is_desired(task):
         return False
-    nodes = cluster.nodes.values()
+    nodes = list(cluster.nodes.values())
     if node_id := task.node_id or cluster.pinned_node(task):
-        nodes = [node for node in nodes if node.id == node_id]  # type: ignore[assignment]
+        nodes = [node for node in nodes if node.id == node_id]
+    elif service is not None and dependencies.read(service.spec):  # It may share their localhost.
+        host = TaskCondition.PINNED.detail(task.status).partition(" ")[0]
+        nodes = [node for node in nodes if host in ("", node.description.hostname)]
     return not any(_fits(cluster, node, task) for node in nodes)
 
 
