@@ -13,7 +13,7 @@ from swarmd.errors import FailedPreconditionError
 from swarmd.rules import labels
 from swarmd.rules.jobs import due_times, runs
 from swarmd.rules.jobs.runs import Run
-from swarmd.rules.lifecycle import dependencies, stopping
+from swarmd.rules.lifecycle import dependencies, stopping, task_restarts
 from swarmd.rules.releases import revisions
 from swarmd.rules.replicas import failures
 from swarmd.rules.settings import kinds, options
@@ -164,7 +164,8 @@ def _renew_waiting_run(tx: WriteTx, service: api.Service, old: api.Service) -> N
     if run is None or unfinished_updates.has_same_tasks(old.spec, service.spec):
         return
     own = job_runs.list_tasks(tx, service)
-    if all(tasks.awaits_start(task) or tasks.was_skipped(task) for task in own):
+    is_waiting = all(tasks.awaits_start(task) or tasks.was_skipped(task) for task in own)
+    if is_waiting and not any(map(task_restarts.attempts_used, own)):
         run.revision = job_runs.current_revision(tx, service)
         for task in own:
             tx.tasks.delete(task.id)

@@ -21,7 +21,7 @@ from swarmd.rules.lifecycle import stopping
 from swarmd.rules.releases import canaries, deployments
 from swarmd.store import WriteTx, by, get_cluster
 from workers.manager.common import slots
-from workers.manager.common.history import migrations, service_history
+from workers.manager.common.history import migrations, service_history, stack_history
 from workers.manager.common.placement import outages, unfinished_updates
 from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.common.slots import Slot
@@ -208,7 +208,10 @@ class Halt:
         """Undo the deployment's change of a scheduled job, and return whether that worked."""
         current = service_history.read(self.tx, service)[-1]
         if current.note.origin.client != self.deployment.id:
-            return runs.last(service) is not None  # Otherwise, it has started a job that was held.
+            # Unless the job has been deployed before, this has started one that was held.
+            history = stack_history.read(self.tx, stack_history.stack_of(service.spec))
+            worked = (item for item in history.revisions if item.outcome == item.SUCCEEDED)
+            return any(service.spec.annotations.name in item.members for item in worked)
         note = changes.new_note(self.deployment, RevisionNote.AUTOMATIC_ROLLBACK, self.now)
         note.restored = current.number - 1
         try:
