@@ -7,7 +7,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import times
+from swarmd.api import nodes, times
 from swarmd.api.protos.logbroker_pb2_grpc import LogBrokerServicer, LogsServicer
 from swarmd.common import ids
 from swarmd.common.clock import Clock
@@ -36,6 +36,7 @@ class LogBroker(LogsServicer, LogBrokerServicer):
         self._rng = rng
         self._subscriptions: dict[str, Subscription] = {}
         self._listeners: dict[str, _Listener] = {}
+        self._has_listened: set[str] = set()
 
     # Subscribers.
 
@@ -100,7 +101,11 @@ class LogBroker(LogsServicer, LogBrokerServicer):
         for node_id in node_ids:
             listener = self._listeners.get(node_id)
             node = self._store.view().nodes.get(node_id)
-            if listener is None or (node is not None and node.status.state == _DOWN):
+            # An agent starts its tasks and connects to the broker independently.
+            is_new = nodes.is_ready(node) and node_id not in self._has_listened
+            is_connecting = is_new and not subscription.follow
+            is_absent = listener is None and not is_connecting
+            if is_absent or (node is not None and node.status.state == _DOWN):
                 subscription.finish_node(
                     node_id, f"{self._describe_node(node_id)} is not available"
                 )
@@ -128,6 +133,7 @@ class LogBroker(LogsServicer, LogBrokerServicer):
         listener = _Listener(node_id, lambda: self._subscriptions_for(node_id))
         previous = self._listeners.get(node_id)
         self._listeners[node_id] = listener
+        self._has_listened.add(node_id)
         if previous is not None:
             previous.end()
         try:

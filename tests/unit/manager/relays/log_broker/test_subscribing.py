@@ -4,6 +4,8 @@ import pytest
 
 from swarmd import api
 from swarmd.errors import InvalidArgumentError
+from tests.support.objects import builders
+from tests.support.objects.store_helpers import add
 from tests.unit.manager.relays.log_broker.harness import DOWN, BrokerHarness, run_pending
 from workers.manager.relays.log_broker.server import RESPONSE_TIMEOUT_SECONDS
 from workers.manager.relays.log_broker.subscriptions import IncompleteError
@@ -66,6 +68,17 @@ async def test_unavailable_node_is_reported_after_other_output(harness: BrokerHa
     assert [b"hello\n"] == await subscriber.next()
     with pytest.raises(IncompleteError, match=r"node host-n2 \(n2\) is not available"):
         await subscriber.next()
+
+
+async def test_ready_node_gets_time_for_its_first_connection(harness: BrokerHarness):
+    await add(harness.store, builders.node(id="n1"))
+    await harness.task("n1")
+    subscriber = harness.subscribe(service_ids=["web"])
+    await run_pending()
+    agent = await harness.agent("n1")
+    subscription = await agent.next_subscription()
+    await agent.publish(agent.build_messages(subscription.id, b"hello\n"))
+    assert [b"hello\n"] == await subscriber.read_all()
 
 
 async def test_down_node_with_open_stream_is_reported(harness: BrokerHarness):
