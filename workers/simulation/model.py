@@ -17,6 +17,7 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.task_labels import TaskLabel
 from swarmd.rules import defaults
+from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import dependencies
 from swarmd.rules.networking import network_addresses
 from swarmd.rules.runtime import replica_data
@@ -109,7 +110,7 @@ class ClusterModel:
 
     def is_met(self, name: str, condition: dependencies.Condition) -> bool:
         other, other_tasks = self.find_service(name)
-        is_restored = other is not None and dependencies.is_restored(other)
+        is_restored = other is not None and runs.is_restored(other)
         return is_restored or dependencies.is_met(condition, other, other_tasks)
 
     def note_cleared(self) -> None:

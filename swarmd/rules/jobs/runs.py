@@ -96,7 +96,7 @@ def read(service: api.Service) -> Runs:
     if has_schedule(service):
         record.had_schedule = True
         update_status.parse(service, record)
-    elif not (is_disabled(service.spec) or _is_skipped(service)):
+    elif not (is_disabled(service.spec) or is_skipped(service)):
         started_at = times.seconds(service.job_status.last_execution)
         record.entries.add(number=record.iteration, started_at=started_at)
     return record
@@ -121,7 +121,22 @@ def is_idle(service: api.Service) -> bool:
     if is_scheduled(service):
         return not _is_active(run)
     has_run = run is not None and run.number == services.job_iteration(service)
-    return not (has_run or _is_skipped(service))
+    return not (has_run or is_skipped(service))
+
+
+def is_restored(service: api.Service) -> bool:
+    """Return whether a rollback started the current run, with a spec that had completed before."""
+    restored = service.migration.restored
+    return (
+        service.migration.HasField("restored")
+        and restored.spec_version == service.spec_version.index
+        and restored.job_iteration == services.job_iteration(service)
+    )
+
+
+def is_skipped(service: api.Service) -> bool:
+    """Return whether the current tasks of a job or migration complete without running."""
+    return service.migration.restored.skipped and is_restored(service)
 
 
 def has_failed(service: api.Service) -> bool:
@@ -215,8 +230,3 @@ def _last(record: Runs) -> Run | None:
 
 def _is_active(run: Run | None) -> bool:
     return run is not None and run.outcome == Run.ACTIVE
-
-
-def _is_skipped(service: api.Service) -> bool:
-    restored = service.migration.restored
-    return restored.skipped and restored.job_iteration == services.job_iteration(service)

@@ -55,7 +55,7 @@ def is_met(condition: Condition, one: api.Service | None, found: Iterable[api.Ta
     ]
     if condition is Condition.COMPLETED:
         current = [task for task in service_tasks if _is_current(task, service)]
-        may_fail = is_restored(service) and not runs_at_boot
+        may_fail = runs.is_restored(service) and not runs_at_boot
         return _has_completed(service, current) or (may_fail and any(map(_has_failed, current)))
     if tasks.are_all_stopped(service, service_tasks):
         return True
@@ -68,21 +68,6 @@ def is_met(condition: Condition, one: api.Service | None, found: Iterable[api.Ta
         and (tasks.is_running(task) or _is_current(task, service))
         for task in service_tasks
     )
-
-
-def is_restored(service: api.Service) -> bool:
-    """Return whether a rollback started the current run, with a spec that had completed before."""
-    restored = service.migration.restored
-    return (
-        service.migration.HasField("restored")
-        and restored.spec_version == service.spec_version.index
-        and restored.job_iteration == services.job_iteration(service)
-    )
-
-
-def is_skipped(service: api.Service) -> bool:
-    """Return whether the job's current tasks complete without running."""
-    return service.migration.restored.skipped and is_restored(service)
 
 
 def skips_rollbacks(service: api.Service, *earlier: api.ServiceSpec) -> bool:

@@ -10,7 +10,7 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.rules import defaults, labels
 from swarmd.rules.display.runs import describe, describe_failure, describe_last
 from swarmd.rules.jobs import due_times, outcomes, runs
-from swarmd.rules.lifecycle import breakers, dependencies, stopping, task_restarts
+from swarmd.rules.lifecycle import breakers, stopping, task_restarts
 from swarmd.rules.releases import canaries, revisions
 from swarmd.rules.replicas import failures, releases, slots
 from swarmd.rules.replicas._proof import seconds_to_proof
@@ -187,7 +187,7 @@ def _describe_schedule(summary: Summary) -> str:
 
 def _hides_interruption(summary: Summary) -> bool:
     """Return whether a rollback has given a result to a job whose last run may be half done."""
-    if not dependencies.is_skipped(summary.service):
+    if not runs.is_skipped(summary.service):
         return False
     if run := runs.last(summary.service):
         return run.outcome == run.INTERRUPTED

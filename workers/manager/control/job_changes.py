@@ -116,7 +116,7 @@ def after_update(
         if service.update_status.state == api.UpdateStatus.PAUSED:
             # Docker's clients would take the failed run for a failure of their update.
             service.update_status.state = api.UpdateStatus.COMPLETED
-    elif is_rollback or dependencies.is_skipped(service):
+    elif is_rollback or runs.is_skipped(service):
         after_restore(tx, service, now)
     elif not runs.is_disabled(service.spec):
         is_change = is_deployment or not revisions.is_same(old.spec, service.spec)
@@ -128,10 +128,9 @@ def after_restore(tx: ReadTx, service: api.Service, now: float) -> None:
     """Run a restored job only if it asks for that, or if others need it and it never succeeded."""
     if runs.is_scheduled(service) or runs.is_disabled(service.spec):
         return
-    is_needed = not dependencies.is_restored(service) and exclusive.awaiting(tx, service)
-    is_skipped = dependencies.is_skipped(service) or (
-        not (is_needed or dependencies.is_restored(service))
-        and dependencies.skips_rollbacks(service)
+    is_needed = not runs.is_restored(service) and exclusive.awaiting(tx, service)
+    is_skipped = runs.is_skipped(service) or (
+        not (is_needed or runs.is_restored(service)) and dependencies.skips_rollbacks(service)
     )
     revision = job_runs.current_revision(tx, service)
     if not is_skipped:
@@ -139,7 +138,7 @@ def after_restore(tx: ReadTx, service: api.Service, now: float) -> None:
         return
     service.runs.is_failing = False
     entry = Run(cause=Run.DEPLOYMENT, outcome=Run.SKIPPED, due_at=now, revision=revision)
-    has_completed = dependencies.is_restored(service)
+    has_completed = runs.is_restored(service)
     entry.reason = "it had already completed" if has_completed else "a rollback does not repeat it"
     runs.add_not_run(service, entry)
 

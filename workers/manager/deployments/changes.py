@@ -87,7 +87,7 @@ def apply_pending(
                     _forget_schedule(tx, service.id)
                 _apply(tx, member, spec, note, rng)
             created = tx.services.get(member.service_id) if service is None else None
-            if created and dependencies.is_skipped(created):
+            if created and runs.is_skipped(created):
                 deployment.warnings.append(f"{member.name} {switching.describe_completed(created)}")
 
 
@@ -279,7 +279,7 @@ def needs_retry(tx: ReadTx, service: api.Service, now: float) -> bool:
     """Return whether the service would fail again at once, unless its tasks are replaced."""
     if canaries.is_active(service) or stopping.is_stopped(service.spec):
         return False
-    if dependencies.is_restored(service) or task_restarts.is_manual_script(service):
+    if runs.is_restored(service) or task_restarts.is_manual_script(service):
         return False
     if services.update_paused(service) and unfinished_updates.is_unfinished(tx, service, now):
         return not _has_recovered_from_restart(tx, service, now)

@@ -300,7 +300,7 @@ def _evaluate(
         },
         facts=facts,
     )
-    if progress.verdict is Verdict.FAILED and dependencies.is_restored(stored):
+    if progress.verdict is Verdict.FAILED and runs.is_restored(stored):
         warning = (
             f"{service.spec.annotations.name} failed when the rollback ran it again, which does"
             " not block the restored release"

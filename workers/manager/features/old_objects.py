@@ -57,7 +57,7 @@ def _find_run_repairs(tx: ReadTx, guard: Guard) -> Iterator[Callable[[WriteTx], 
     for service in tx.services.find():
         if services.is_job(service) and not runs.is_recorded(service):
             yield partial(_record_runs, service_id=service.id)
-        if guard.test(partial(exclusive.runs_once, tx), service):
+        if guard.test(partial(exclusive.is_never_repeated, tx), service):
             for task in filter(_may_be_repeated, tx.tasks.find(by.service(service.id))):
                 is_repeat = _is_repeat(task, slots.of(tx, service, task))
                 yield partial(_mark_once, task_id=task.id, is_repeat=is_repeat)

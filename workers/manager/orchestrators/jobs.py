@@ -14,7 +14,6 @@ from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.common import ids
 from swarmd.rules.jobs import runs
-from swarmd.rules.lifecycle import dependencies
 from swarmd.store import AnyChange, ReadTx, Select, Updated, by, get_cluster
 from workers.manager.common import slots
 from workers.manager.common.history import job_runs
@@ -87,7 +86,7 @@ def plan_changes(tx: ReadTx, service: api.Service, now: float, rng: Random) -> I
 
 def _gets_tasks(service: api.Service) -> bool:
     """Return whether the job has an active run, or a result that still applies to new slots."""
-    if runs.active(service) or dependencies.is_skipped(service):
+    if runs.active(service) or runs.is_skipped(service):
         return True
     return services.is_per_node(service) and not runs.is_idle(service)
 

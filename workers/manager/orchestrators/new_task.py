@@ -10,7 +10,8 @@ from typing import Final
 from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.api.task_labels import TaskLabel
-from swarmd.rules.lifecycle import breakers, dependencies, moves
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import breakers, moves
 from swarmd.rules.networking import private_networks
 from swarmd.rules.releases import canaries
 from swarmd.rules.replicas import _observations, failures, loops
@@ -160,7 +161,7 @@ def put(tx: WriteTx, task: api.Task, service: api.Service) -> api.Task:
         task.status.state, task.status.message = api.TaskState.COMPLETE, SKIPPED_MESSAGE
         task.desired_state = target_state(service)
         return tx.tasks.create(task)
-    if exclusive.runs_once(tx, service):
+    if exclusive.is_never_repeated(tx, service):
         TaskLabel.RUNS_ONCE.write(task, True)
     if start_order.blocking_dependencies(tx, service, task):
         task.desired_state = api.TaskState.READY
@@ -179,7 +180,7 @@ def put(tx: WriteTx, task: api.Task, service: api.Service) -> api.Task:
 
 def _is_skipped(tx: ReadTx, task: api.Task, service: api.Service) -> bool:
     """Return whether a rollback completes the task. A node that has joined since still runs it."""
-    if not dependencies.is_skipped(service):
+    if not runs.is_skipped(service):
         return False
     node = tx.nodes.get(task.node_id) if services.is_global_job(service) else None
     restored_at = times.seconds(service.job_status.last_execution)

@@ -57,9 +57,7 @@ def _is_migrated(tx: ReadTx, service: api.Service, task: api.Task, other: api.Se
     if same and other.spec.annotations.name not in dependencies.read(same[-1].spec):
         return True  # only a later release has this dependency
     revision = migrations.working_revision(tx, service, other)
-    return dependencies.is_restored(other) or (
-        revision is not None and has_release(task, revision.spec)
-    )
+    return runs.is_restored(other) or (revision is not None and has_release(task, revision.spec))
 
 
 def working_version(tx: ReadTx, service: api.Service) -> api.Service | None:

@@ -19,7 +19,8 @@ from swarmd.common.clock import Clock
 from swarmd.common.concurrency import iter_cooperatively
 from swarmd.common.logs import fields, get_logger
 from swarmd.rules import supervisor_programs
-from swarmd.rules.lifecycle import dependencies, stopping
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import stopping
 from swarmd.rules.releases import canaries
 from swarmd.rules.replicas import overlap, traits
 from swarmd.store import AnyChange, ReadTx, Select, Store, Updated, WriteTx, by
@@ -314,7 +315,7 @@ def replace(
     if not kept and prepares_first(old):
         kept = old.id
         TaskLabel.REPLACES.write(replacement, old.id)
-    for task_id in desired - {"" if dependencies.is_skipped(service) else kept}:
+    for task_id in desired - {"" if runs.is_skipped(service) else kept}:
         shut_down(tx, task_id)
     return new_task.put(tx, replacement, service)
 

@@ -38,10 +38,10 @@ def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: Revisio
     if note.cause in recording.ROLLBACKS:
         is_restored = _has_completed_before(tx, old, new)
     else:
-        is_restored = dependencies.is_restored(old) and _is_same_run(old.spec, new.spec)
+        is_restored = runs.is_restored(old) and _is_same_run(old.spec, new.spec)
     if is_restored:
         mark_restored(new, old.spec)
-        new.migration.restored.skipped |= dependencies.is_skipped(old)
+        new.migration.restored.skipped |= runs.is_skipped(old)
     elif new.migration.HasField("restored"):
         new.migration.ClearField("restored")
 
@@ -97,7 +97,7 @@ def is_outstanding(tx: ReadTx, service: api.Service) -> bool:
 
 
 def _is_complete(tx: ReadTx, service: api.Service) -> bool:
-    if dependencies.is_restored(service):
+    if runs.is_restored(service):
         return True
     current = tx.tasks.find(by.service(service.id))
     is_stopped = stopping.is_stopped(service.spec)

@@ -13,7 +13,6 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.rules import defaults
 from swarmd.rules.jobs import runs
-from swarmd.rules.lifecycle import dependencies
 from swarmd.rules.releases import canaries, verdicts
 from swarmd.rules.replicas import failures, releases
 from swarmd.rules.replicas.state import State
@@ -62,7 +61,7 @@ def is_failing(tx: ReadTx, service: api.Service, now: float) -> bool:
 
     This is the present state, which decides whether a command has to retry the service.
     """
-    if dependencies.is_restored(service):
+    if runs.is_restored(service):
         return False
     if services.is_job(service):
         facts = facts_of(tx, service, now)
@@ -83,7 +82,7 @@ def _has_failed_trial(
     tx: ReadTx, service: api.Service, revision: Revision, new: Sequence[api.Task], now: float
 ) -> bool:
     """Return whether a task or the revision's deployment has failed, and no task has lasted."""
-    if dependencies.is_restored(service):
+    if runs.is_restored(service):
         return False
     since = now - defaults.monitor(service.spec.update)
     has_lasted = any(tasks.is_running(task) and tasks.since(task) <= since for task in new)

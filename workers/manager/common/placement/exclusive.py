@@ -43,7 +43,7 @@ def is_exclusive(tx: ReadTx, service: api.Service) -> bool:
     )
 
 
-def runs_once(tx: ReadTx, service: api.Service) -> bool:
+def is_never_repeated(tx: ReadTx, service: api.Service) -> bool:
     """Return whether the service is a job or migration that no interruption repeats."""
     applies = services.is_job(service) or _is_awaited_service(tx, service)
     return applies and not runs.repeats_interrupted(service)
