@@ -18,7 +18,7 @@ from swarmd.api import times
 from swarmd.api.protos.logbroker_pb2_grpc import LogBrokerStub
 from swarmd.common.backoff import Backoff
 from swarmd.common.clock import Clock
-from swarmd.common.concurrency import run_in_task
+from swarmd.common.concurrency import first_of, run_in_task, wait_any
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError, UnavailableError, UnimplementedError
 from swarmd.rpc.errors import from_rpc_error
@@ -29,6 +29,9 @@ from workers.agent.task_logs.retained import RetainedLogs
 from workers.common.reconcile import Failures
 
 log = get_logger(__name__)
+
+FINISH_SECONDS: Final = 1.0
+"""The time for which unfinished answers delay the end of a session."""
 
 _PUBLISH: Final = "/docker.swarmkit.v1.LogBroker/PublishLogs"
 _MIN_RETRY_SECONDS: Final = 0.1
@@ -73,6 +76,7 @@ class LogPublisher:
         self._clock = clock
         self._retained = retained
         self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
+        self._answers: set[asyncio.Task[None]] = set()  # for subscriptions that do not follow
 
     async def run(self) -> None:
         """Serve subscriptions until cancelled, or return if the manager does not support them."""
@@ -80,13 +84,22 @@ class LogPublisher:
             while True:
                 failures.clear_unless_repeated()
                 try:
-                    await run_in_task(self._listen())
+                    await run_in_task(self._listen(), self._finish)
                 except UnimplementedError:
                     log.warning("manager does not support log subscriptions")
                     return
                 except SwarmError as error:
                     failures.add(error)
                     await self._clock.sleep(self._backoff.next())
+
+    async def _finish(self) -> None:
+        """Let the answers end, because the manager cannot resume one in the next session."""
+        if self._answers:
+            await first_of(self._wait_answered(), self._clock.sleep(FINISH_SECONDS))
+
+    async def _wait_answered(self) -> None:
+        while self._answers:
+            await wait_any(self._answers)
 
     async def _listen(self) -> None:
         """Serve one stream of subscriptions, and raise the SwarmError that ended it."""
@@ -121,6 +134,9 @@ class LogPublisher:
         elif message.id not in running:
             task = running[message.id] = group.create_task(self._serve(message))
             task.add_done_callback(lambda _: running.pop(message.id, None))
+            if not message.options.follow:
+                self._answers.add(task)
+                task.add_done_callback(self._answers.discard)
 
     async def _serve(self, message: api.SubscriptionMessage) -> None:
         """Publish the logs for one subscription."""

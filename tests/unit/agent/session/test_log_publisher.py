@@ -17,7 +17,7 @@ from swarmd.api.protos.logbroker_pb2_grpc import (
 from swarmd.errors import UnavailableError
 from tests.fakes.clock import FakeClock
 from tests.support.objects import builders
-from workers.agent.session.log_publisher import LogPublisher
+from workers.agent.session.log_publisher import FINISH_SECONDS, LogPublisher
 
 
 class Broker(LogBrokerServicer):
@@ -76,6 +76,7 @@ class Tasks:
         self.more: dict[str, asyncio.Queue[bytes]] = {}
         self.failing: set[str] = set()
         self.endless: set[str] = set()
+        self.slow: set[str] = set()
         self.read_count = 0
         self._task_added = asyncio.Event()
 
@@ -98,6 +99,8 @@ class Tasks:
         if task_id in self.failing:
             raise UnavailableError("engine is unreachable")
         yield _line(task_id, b"first\n")
+        if task_id in self.slow:
+            yield _line(task_id, await self.more[task_id].get())
         while task_id in self.endless:
             self.read_count += 1
             yield _line(task_id, bytes(16 << 10))
@@ -190,6 +193,31 @@ async def test_closing_a_subscription_ends_its_stream(running, broker, tasks):
     await broker.lines(1)
     broker.close()
     assert "s" == await with_timeout(broker.ended.get())
+
+
+async def test_answer_is_completed_before_the_session_ends(running, broker, tasks):
+    tasks.add("t1")
+    tasks.slow.add("t1")
+    broker.subscribe(service_ids=["web"])
+    await with_timeout(broker.published.get())  # the empty batch that begins an answer
+    running.cancel()
+    tasks.more["t1"].put_nowait(b"last\n")
+    await with_timeout(asyncio.wait([running]))
+    await with_timeout(broker.ended.get())
+    assert {("t1", b"first\n"), ("t1", b"last\n")} == await broker.lines(2)
+    assert broker.published.get_nowait().close
+
+
+async def test_stalled_answer_delays_the_next_session_only_briefly(running, broker, tasks, clock):
+    tasks.add("t1")
+    tasks.slow.add("t1")
+    broker.subscribe(service_ids=["web"])
+    await with_timeout(broker.published.get())  # the empty batch that begins an answer
+    running.cancel()
+    await with_timeout(clock.wait_sleepers())
+    clock.advance(seconds=FINISH_SECONDS)
+    await with_timeout(asyncio.wait([running]))
+    assert running.cancelled()
 
 
 async def test_duplicate_subscription_is_ignored(running, broker, tasks):

@@ -36,7 +36,6 @@ class LogBroker(LogsServicer, LogBrokerServicer):
         self._rng = rng
         self._subscriptions: dict[str, Subscription] = {}
         self._listeners: dict[str, _Listener] = {}
-        self._has_listened: set[str] = set()
 
     # Subscribers.
 
@@ -77,7 +76,7 @@ class LogBroker(LogsServicer, LogBrokerServicer):
         await self._store.follow(partial(self._follow, subscription), *_selects(subscription))
 
     async def _follow(self, subscription: Subscription, watcher: Watcher) -> None:
-        self._notify_nodes(subscription, subscription.match(self._store.view(), self._listeners))
+        self._notify_nodes(subscription, subscription.match(self._store.view()))
         async for events in watcher:
             for event in events:
                 obj = getattr(event, "object", None)
@@ -101,11 +100,8 @@ class LogBroker(LogsServicer, LogBrokerServicer):
         for node_id in node_ids:
             listener = self._listeners.get(node_id)
             node = self._store.view().nodes.get(node_id)
-            # An agent starts its tasks and connects to the broker independently.
-            is_new = nodes.is_ready(node) and node_id not in self._has_listened
-            is_connecting = is_new and not subscription.follow
-            is_absent = listener is None and not is_connecting
-            if is_absent or (node is not None and node.status.state == _DOWN):
+            # An agent reconnects whenever its description or its certificate changes.
+            if nodes.is_down(node) or (node is None and listener is None):
                 subscription.finish_node(
                     node_id, f"{self._describe_node(node_id)} is not available"
                 )
@@ -133,7 +129,6 @@ class LogBroker(LogsServicer, LogBrokerServicer):
         listener = _Listener(node_id, lambda: self._subscriptions_for(node_id))
         previous = self._listeners.get(node_id)
         self._listeners[node_id] = listener
-        self._has_listened.add(node_id)
         if previous is not None:
             previous.end()
         try:
@@ -184,7 +179,8 @@ class LogBroker(LogsServicer, LogBrokerServicer):
 
     def _handle_disconnect(self, node_id: str) -> None:
         for subscription in self._subscriptions_for(node_id).values():
-            subscription.lose_node(node_id, f"{self._describe_node(node_id)} disconnected")
+            if subscription.has_responded(node_id):  # Otherwise the next stream asks again.
+                subscription.finish_node(node_id, f"{self._describe_node(node_id)} disconnected")
 
 
 class _Listener:

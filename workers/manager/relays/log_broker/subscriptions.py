@@ -60,6 +60,9 @@ class Subscription:
         """Return whether the node is in `nodes`, without copying them."""
         return node_id in (self._all_nodes if self.follow else self._unfinished)
 
+    def has_responded(self, node_id: str) -> bool:
+        return node_id in self._last_timestamps
+
     @property
     def unresponsive(self) -> frozenset[str]:
         """The nodes that have not responded at all."""
@@ -97,11 +100,11 @@ class Subscription:
         """Return whether the selector includes the task or its service."""
         return task.id in self._task_ids or task.service_id in self._service_ids
 
-    def match(self, tx: ReadTx, connected: Iterable[str]) -> list[str]:
+    def match(self, tx: ReadTx) -> list[str]:
         """Resolve the selector and return the newly matched nodes.
 
         The store does not record where removed tasks ran, so their logs and those of a service
-        are also requested from all `connected` nodes that retain logs.
+        are also requested from all nodes that retain logs.
         """
         new = self._add_nodes(self.selector.node_ids)
         for task in self._tasks(tx):
@@ -109,7 +112,7 @@ class Subscription:
             if not task.node_id or tx.nodes.get(task.node_id) or task.id in self._task_ids:
                 new += self.add_task(task)
         if self._service_ids or any(tx.tasks.get(key) is None for key in self._task_ids):
-            others = self._add_nodes(key for key in connected if _retains_logs(tx.nodes.get(key)))
+            others = self._add_nodes(node.id for node in tx.nodes.find() if _retains_logs(node))
             self._without_tasks.update(others)
             new += others
         self._check_finished()
@@ -136,8 +139,8 @@ class Subscription:
         self._check_finished()
 
     def lose_node(self, node_id: str, failure: str) -> None:
-        """Finish a node that is down or disconnected, which matters only if it has any logs."""
-        has_logs = node_id not in self._without_tasks or node_id in self._last_timestamps
+        """Finish a node that is down, which matters only if it has any logs."""
+        has_logs = node_id not in self._without_tasks or self.has_responded(node_id)
         self.finish_node(node_id, failure if has_logs else "")
 
     def check(self) -> None:
@@ -169,5 +172,5 @@ class Subscription:
             self.finished.set()
 
 
-def _retains_logs(node: api.Node | None) -> bool:
-    return node is not None and not (nodes.is_down(node) or nodes.is_foreign(node))
+def _retains_logs(node: api.Node) -> bool:
+    return not (nodes.is_down(node) or nodes.is_foreign(node))

@@ -35,14 +35,23 @@ async def test_lines_of_nodes_without_tasks_are_merged_by_time(harness: BrokerHa
 
 
 async def test_unavailable_node_without_tasks_is_skipped(harness: BrokerHarness):
-    up, down, failing, gone = [await current_agent(harness, f"n{number}") for number in range(4)]
+    up, down, failing = [await current_agent(harness, f"n{number}") for number in range(3)]
     await harness.edit("nodes", down.node_id, status=api.NodeStatus(state=DOWN))
     subscriber = harness.subscribe(service_ids=["web"])
     await publish(up, 1)
     await harness.edit("nodes", failing.node_id, status=api.NodeStatus(state=DOWN))
-    await gone.disconnect()
     assert [b"1"] == await subscriber.read_all()
     assert down.subscriptions.empty()
+
+
+async def test_reconnecting_node_without_tasks_is_asked(harness: BrokerHarness):
+    await (await current_agent(harness, "n1")).disconnect()
+    subscriber = harness.subscribe(service_ids=["web"])
+    await run_pending()
+    agent = await harness.agent("n1")
+    assert not agent.subscriptions.empty()
+    await publish(agent, 1)
+    assert [b"1"] == await subscriber.read_all()
 
 
 async def test_silent_node_delays_the_others_only_briefly(harness: BrokerHarness):

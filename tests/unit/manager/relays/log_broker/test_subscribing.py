@@ -1,5 +1,7 @@
 """Tests for SubscribeLogs and its reporting of missing logs."""
 
+import asyncio
+
 import pytest
 
 from swarmd import api
@@ -60,6 +62,7 @@ async def test_unavailable_node_is_reported_after_other_output(harness: BrokerHa
     agent = await harness.agent("n1")
     offline = await harness.agent("n2")
     await offline.disconnect()
+    await harness.edit("nodes", "n2", status=api.NodeStatus(state=DOWN))
     for name in ("n1", "n2"):
         await harness.task(name)
     subscriber = harness.subscribe(service_ids=["web"])
@@ -70,8 +73,11 @@ async def test_unavailable_node_is_reported_after_other_output(harness: BrokerHa
         await subscriber.next()
 
 
-async def test_ready_node_gets_time_for_its_first_connection(harness: BrokerHarness):
+@pytest.mark.parametrize("was_connected", [False, True])
+async def test_node_that_is_not_down_gets_time_to_connect(harness: BrokerHarness, was_connected):
     await add(harness.store, builders.node(id="n1"))
+    if was_connected:
+        await (await harness.agent("n1")).disconnect()
     await harness.task("n1")
     subscriber = harness.subscribe(service_ids=["web"])
     await run_pending()
@@ -109,21 +115,43 @@ async def test_node_removal_ends_subscription(harness: BrokerHarness):
         await subscriber.read_all()
 
 
-async def test_agent_disconnect_ends_subscription(harness: BrokerHarness):
+async def test_unanswered_request_is_repeated_after_a_reconnection(harness: BrokerHarness):
     agent = await harness.agent("n1")
     await harness.task("n1")
     subscriber = harness.subscribe(service_ids=["web"])
-    await agent.next_subscription()
+    request = await agent.next_subscription()
+    await agent.disconnect()
+    agent = await harness.agent("n1")
+    assert request == await agent.next_subscription()
+    await agent.publish(agent.build_messages(request.id, b"hello\n"))
+    assert [b"hello\n"] == await subscriber.read_all()
+
+
+async def test_disconnect_during_an_answer_ends_subscription(harness: BrokerHarness):
+    agent = await harness.agent("n1")
+    await harness.task("n1")
+    subscriber = harness.subscribe(service_ids=["web"])
+    request = await agent.next_subscription()
+
+    async def stall():
+        yield agent.build_messages(request.id, b"one\n")[0]
+        await asyncio.Event().wait()
+
+    harness.spawn(agent.publishing(stall()))
+    assert [b"one\n"] == await subscriber.next()
     await agent.disconnect()
     with pytest.raises(IncompleteError, match=r"node host-n1 \(n1\) disconnected"):
         await subscriber.read_all()
 
 
-async def test_unresponsive_agent_times_out(harness: BrokerHarness):
+@pytest.mark.parametrize("is_connected", [True, False])
+async def test_unresponsive_agent_times_out(harness: BrokerHarness, is_connected):
     agent = await harness.agent("n1")
     await harness.task("n1")
     subscriber = harness.subscribe(service_ids=["web"])
     await agent.next_subscription()
+    if not is_connected:
+        await agent.disconnect()
     await harness.clock.wait_sleepers()
     harness.clock.advance(seconds=RESPONSE_TIMEOUT_SECONDS)
     with pytest.raises(IncompleteError, match=r"node host-n1 \(n1\) did not respond"):
