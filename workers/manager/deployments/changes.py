@@ -86,9 +86,18 @@ def apply_pending(
                 if service and spec and is_needed_again(tx, service, specs):
                     _forget_schedule(tx, service.id)
                 _apply(tx, member, spec, note, rng)
-            created = tx.services.get(member.service_id) if service is None else None
-            if created and runs.is_skipped(created):
-                deployment.warnings.append(f"{member.name} {switching.describe_completed(created)}")
+            if changed := tx.services.get(member.service_id):
+                deployment.warnings.extend(_describe_runs(service, changed))
+
+
+def _describe_runs(old: api.Service | None, service: api.Service) -> Iterator[str]:
+    """Yield a warning for a run that a change has left out or cut short."""
+    name = service.spec.annotations.name
+    if old is None and runs.is_skipped(service):
+        yield f"{name} {switching.describe_completed(service)}"
+    run = runs.last(service)
+    if old and runs.active(old) and run and run.outcome == run.CANCELLED and run.attempts:
+        yield f"the run of {name} was cancelled: check its effects"
 
 
 def is_needed_again(tx: ReadTx, service: api.Service, specs: Mapping[str, api.ServiceSpec]) -> bool:
@@ -224,6 +233,8 @@ def _stop_or_start(tx: ReadTx, member: Member, service: api.Service) -> api.Serv
         member.remark = "is already stopped" if is_stopped else "has already finished"
         return switching.to_stop(service, current, is_awaited=is_awaited)
     member.remark = "is not stopped"
+    if runs.is_scheduled(service) and not runs.has_schedule(service):
+        member.remark = f"has no schedule: `swarmd restart {member.name}` runs it"
     if not member.is_named and _is_abandoned_migration(tx, service):
         return None
     if not member.is_named and _is_partly_done(tx, service):

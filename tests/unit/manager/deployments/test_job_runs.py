@@ -81,6 +81,8 @@ async def test_removed_schedule_leaves_the_job_idle(plane, ledger):
     await succeed(plane, job(3))
     assert [] == ledger
     assert status(plane).startswith("stopped: its schedule was removed")
+    (start,) = (await plane.finish(await operate(plane, Deployment.START))).members
+    assert "has no schedule: `swarmd restart bill` runs it" == start.remark
     await plane.finish(await operate(plane, Deployment.RESTART))
     assert ([("bill", 3)], ["request succeeded"]) == (ledger, history(plane))
 
@@ -211,7 +213,8 @@ async def test_cancelled_run_is_shown_and_fails_the_command_that_awaits_it(plane
     await succeed(plane, job(1, "@daily"))
     restart = await operate(plane, Deployment.RESTART)
     await plane.wait(5)
-    await plane.finish(await operate(plane, Deployment.STOP))
+    stop = await plane.finish(await operate(plane, Deployment.STOP))
+    assert ["the run of bill was cancelled: check its effects"] == stop.warnings
     assert Deployment.FAILED == (await plane.finish(restart)).state
     assert status(plane).startswith("stopped: run 1 was cancelled after 5s")
     await plane.finish(await operate(plane, Deployment.START))
@@ -366,8 +369,9 @@ async def test_start_of_a_stack_does_not_repeat_a_cancelled_run(plane, ledger):
     plane.slow.add(("bill", 1))
     await plane.apply(job())
     await plane.apply(member("web", 1))
-    await succeed(plane, action=Deployment.STOP)
-    await succeed(plane, action=Deployment.START)
+    (warning,) = (await succeed(plane, action=Deployment.STOP)).warnings
+    assert "of bill was cancelled" in warning
+    assert not (await succeed(plane, action=Deployment.START)).warnings
     assert ([("bill", 1)], [1]) == (ledger, plane.versions())
     await operate(plane, Deployment.START)
     await plane.wait(5)
