@@ -92,10 +92,6 @@ def describe_unseen(specs: Mapping[str, api.ServiceSpec], builds: Mapping[str, B
     )
 
 
-def _is_container(image: str) -> bool:
-    return bool(image) and not images.is_host(image)
-
-
 def _inspect(client: Any, image: str) -> dict[str, Any]:
     from docker.errors import NotFound  # noqa: PLC0415 - deferred for startup time
 
