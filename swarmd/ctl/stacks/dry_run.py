@@ -21,6 +21,7 @@ from swarmd.rules.releases import _builds, revisions, spec_diff
 from swarmd.rules.runtime import secret_env
 from swarmd.rules.settings import options
 
+_RUNS_AGAIN: Final = "Runs the job again"
 _NEW: Final = "(new) "  # with a name, it stands for an ID that does not exist yet
 
 
@@ -102,11 +103,20 @@ async def list_differences(
 ) -> dict[str, list[str]]:
     """Return the lines with the changed settings of each service that exists."""
     network_names = {item.id: display_name(item) for item in await list_all(control, "network")}
-    return {
-        name: list(_diff(old.spec, manual_changes.keep(desired[name], old), network_names, stack))
-        for name, old in existing.items()
-        if desired.get(name, old.spec) != old.spec
-    }
+    differences = {}
+    for name, old in existing.items():
+        if desired.get(name, old.spec) != old.spec:
+            spec = manual_changes.keep(desired[name], old)
+            differences[name] = list(_diff(old.spec, spec, network_names, stack))
+            if spec != old.spec and _runs_again(old, spec):
+                differences[name].append(f"  {_RUNS_AGAIN}")
+    return differences
+
+
+def _runs_again(current: api.Service, spec: api.ServiceSpec) -> bool:
+    """Return whether a changed spec starts a run of a job."""
+    waits = runs.is_scheduled(current) or runs.has_schedule(api.Service(spec=spec))
+    return services.is_job(current) and not (waits or runs.is_disabled(spec))
 
 
 async def _plan_payloads(
@@ -166,8 +176,7 @@ def _describe_effects(
     elif is_forced:
         yield "Restarts because a dependency changes"
     if services.is_job(current):
-        waits = runs.is_scheduled(current) or runs.has_schedule(api.Service(spec=spec))
-        yield "Applies from the next run" if waits else "Runs the job again"
+        yield _RUNS_AGAIN if _runs_again(current, spec) else "Applies from the next run"
         return
     names = sorted(replaced, key=natural_sort_key)
     verb = "Reloads" if _only_reloads(current.spec, spec) and not is_forced else "Replaces"

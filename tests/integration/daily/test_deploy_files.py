@@ -267,3 +267,21 @@ def test_replaced_service_is_reported_until_it_is_pruned(shell):
     )
     for flags, warns in (("--dry-run", True), ("", True), ("--prune", False)):
         assert ("shop_web is no longer in the files" in shell.run(f"deploy {flags}")) == warns
+
+
+def test_deployment_names_the_jobs_that_run_again(shell):
+    text = """
+    services:
+      once: {image: host, command: echo 1, deploy: {mode: replicated-job}}
+      daily:
+        image: host
+        command: echo 1
+        deploy: {mode: replicated-job}
+        x-swarmd: {schedule: 0 3 1 1 *}
+    """
+    (shell.directory / "compose.yml").write_text(text)
+    shell.run("deploy")
+    (shell.directory / "compose.yml").write_text(text.replace("echo 1", "echo 2"))
+    for flags in ("--dry-run", ""):
+        changes = shell.run(f"deploy {flags}").split("service shop_")[1:]
+        assert [item.split()[0] for item in changes if "Runs the job again" in item] == ["once"]
