@@ -835,6 +835,7 @@ class Service(_message.Message):
         HAD_SCHEDULE_FIELD_NUMBER: _builtins.int
         IS_FAILING_FIELD_NUMBER: _builtins.int
         SUCCEEDED_AT_FIELD_NUMBER: _builtins.int
+        STOPPED_BY_NAME_FIELD_NUMBER: _builtins.int
         format: _builtins.int
         iteration: _builtins.int
         """The job iteration at the last change. It differs once a 0.8.0 leader has started a run."""
@@ -843,6 +844,8 @@ class Service(_message.Message):
         """Whether a run has failed, and none has succeeded since."""
         succeeded_at: _builtins.float
         """When the last successful run ended."""
+        stopped_by_name: _builtins.bool
+        """Whether a command that named the job has stopped its schedule."""
         @_builtins.property
         def entries(self) -> _containers.RepeatedCompositeFieldContainer[Global___Service.Run]:
             """Oldest first."""
@@ -856,10 +859,11 @@ class Service(_message.Message):
             had_schedule: _builtins.bool = ...,
             is_failing: _builtins.bool = ...,
             succeeded_at: _builtins.float = ...,
+            stopped_by_name: _builtins.bool = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["entries", b"entries", "format", b"format", "had_schedule", b"had_schedule", "is_failing", b"is_failing", "iteration", b"iteration", "succeeded_at", b"succeeded_at"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["entries", b"entries", "format", b"format", "had_schedule", b"had_schedule", "is_failing", b"is_failing", "iteration", b"iteration", "stopped_by_name", b"stopped_by_name", "succeeded_at", b"succeeded_at"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

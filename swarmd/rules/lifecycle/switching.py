@@ -48,10 +48,7 @@ def to_start(
     if (is_awaited or services.is_job(service)) and _has_completed(service, service_tasks):
         repeats = services.is_job(service) and options.of_service(service.spec).run_at_boot
         return forced(service.spec) if is_named and repeats else None
-    is_left_alone = runs.was_interrupted(service) or runs.is_idle(service)
-    is_retried = _is_finished_job(service, service_tasks) and (
-        is_named or is_awaited or not is_left_alone
-    )
+    is_retried = (is_named or is_awaited) and _is_finished_job(service, service_tasks)
     return forced(service.spec) if is_retried else service.spec
 
 

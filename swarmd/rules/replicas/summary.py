@@ -208,7 +208,8 @@ def _describe_overdue(summary: Summary) -> str:
     text = f"scheduled runs are missed because run {services.job_iteration(summary.service)}"
     if summary.not_working:
         return f"{text} cannot start: {_describe_worst(summary)}"
-    return f"{text} has not ended; set --schedule-timeout to limit a run"
+    has_limit = options.of_service(summary.service.spec).schedule_timeout
+    return f"{text} has not ended{'' if has_limit else '; set --schedule-timeout to limit a run'}"
 
 
 def _is_updating(summary: Summary) -> bool:

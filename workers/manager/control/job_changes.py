@@ -53,6 +53,7 @@ def carry_over(tx: WriteTx, service: api.Service, old: api.Service, now: float) 
     if _timing(service) != _timing(old):
         due_times.discard(before, due_times.read_schedule(old), now, _describe_timing(old))
     service.runs.CopyFrom(before.runs)
+    service.runs.stopped_by_name &= stopping.is_stopped(service.spec)
     service.job_status.CopyFrom(before.job_status)
     if not runs.is_scheduled(service):  # Its tasks are those of the current iteration.
         service.job_status.job_iteration.index += 1

@@ -1,6 +1,6 @@
 """The changes that a deployment makes to services."""
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, MutableSequence
 from contextlib import contextmanager
 from random import Random
 from typing import Final
@@ -34,7 +34,7 @@ from workers.manager.common.history import (
 from workers.manager.common.placement import exclusive, unfinished_updates
 from workers.manager.control import restore, service_writes
 from workers.manager.control.service_checks import check_service_spec
-from workers.manager.deployments import replicas
+from workers.manager.deployments import job_notices, replicas
 from workers.manager.orchestrators import manual_starts, start_order
 
 Member = Deployment.Member
@@ -87,17 +87,9 @@ def apply_pending(
                     _forget_schedule(tx, service.id)
                 _apply(tx, member, spec, note, rng)
             if changed := tx.services.get(member.service_id):
-                deployment.warnings.extend(_describe_runs(service, changed))
-
-
-def _describe_runs(old: api.Service | None, service: api.Service) -> Iterator[str]:
-    """Yield a warning for a run that a change has left out or cut short."""
-    name = service.spec.annotations.name
-    if old is None and runs.is_skipped(service):
-        yield f"{name} {switching.describe_completed(service)}"
-    run = runs.last(service)
-    if old and runs.active(old) and run and run.outcome == run.CANCELLED and run.attempts:
-        yield f"the run of {name} was cancelled: check its effects"
+                deployment.warnings.extend(job_notices.describe_runs(service, changed))
+                if member.change == Deployment.RESTART_SERVICE:
+                    deployment.warnings.extend(job_notices.describe_schedule(service, changed))
 
 
 def is_needed_again(tx: ReadTx, service: api.Service, specs: Mapping[str, api.ServiceSpec]) -> bool:
@@ -116,6 +108,12 @@ def _forget_schedule(tx: WriteTx, service_id: str) -> None:
     service = tx.services.copy(service_id)
     runs.edit(service).had_schedule = False
     tx.services.update(service)
+
+
+def _hold_schedule(tx: WriteTx, service_id: str) -> api.Service:
+    service = tx.services.copy(service_id)
+    runs.edit(service).stopped_by_name = True
+    return tx.services.update(service)
 
 
 def awaits_run(tx: ReadTx, member: Member) -> bool:
@@ -195,6 +193,8 @@ def _update(
     service = service_writes.get_service(tx, member.service_id)
     if lacks_scale(member, service):
         service = _store_scale(tx, service.id, member.declared)
+    if member.change == Deployment.STOP_SERVICE and member.is_named and runs.has_schedule(service):
+        service = _hold_schedule(tx, service.id)
     if (spec := spec or _stop_or_start(tx, member, service)) is None:
         member.change = Deployment.NONE
         return service
@@ -237,25 +237,11 @@ def _stop_or_start(tx: ReadTx, member: Member, service: api.Service) -> api.Serv
         member.remark = f"has no schedule: `swarmd restart {member.name}` runs it"
     if not member.is_named and _is_abandoned_migration(tx, service):
         return None
-    if not member.is_named and _is_partly_done(tx, service):
-        member.remark = (
-            f"stays stopped: its run was cancelled, and `swarmd start {member.name}` repeats it"
-        )
-        return None
     spec = switching.to_start(service, current, is_awaited=is_awaited, is_named=member.is_named)
     if spec is None and member.is_named:
         member.remark = switching.describe_completed(service)
     is_down = manual_starts.find_down(tx, service) or switching.is_starting(service, current)
     return spec if is_down or spec != service.spec else None
-
-
-def _is_partly_done(tx: ReadTx, service: api.Service) -> bool:
-    """Return whether a start would repeat a cancelled run that nothing else needs."""
-    run = runs.last(service)
-    if run is None or run.outcome != run.CANCELLED or not run.attempts:
-        return False
-    is_one_off = not (runs.is_scheduled(service) or runs.repeats_interrupted(service))
-    return is_one_off and not exclusive.awaiting(tx, service)
 
 
 def _is_abandoned_migration(tx: ReadTx, service: api.Service) -> bool:
@@ -318,6 +304,7 @@ def restore_stack(
     note: RevisionNote,
     rng: Random,
     *,
+    warnings: MutableSequence[str],
     skipped: Collection[str] = (),
 ) -> list[Member]:
     """Restore a revision, and return the services that changed, have failed or still roll back."""
@@ -341,6 +328,7 @@ def restore_stack(
         for service_id, name in sorted(result.removed.items(), key=lambda item: item[1])
     ]
     for name, service in sorted(by_name(tx, history.name).items()):
+        warnings.extend(job_notices.describe_schedule(before.get(name), service))
         member = Member(pending=name in skipped)
         observe(tx, member, service)
         if service.id in result.created:

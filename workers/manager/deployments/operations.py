@@ -18,7 +18,7 @@ from swarmd.rules.program_names import name_of
 from swarmd.store import ReadTx, by
 from workers.manager.common.history import stack_history
 from workers.manager.control import service_writes
-from workers.manager.deployments import changes, replicas
+from workers.manager.deployments import changes, job_notices, replicas
 from workers.manager.orchestrators import manual_starts
 
 _CHANGES: Final = {
@@ -167,6 +167,11 @@ def _members(
     change = _CHANGES[deployment.action]
     if is_named and deployment.action != Deployment.STOP:
         runs.check_enabled(stopping.started(service.spec))
+    elif deployment.action != Deployment.STOP and (hold := job_notices.find_hold(tx, service)):
+        deployment.warnings.append(hold)
+        member = _new_member(tx, service, Deployment.NONE)
+        member.remark = "starts only by name"
+        return [member]
     if deployment.action != Deployment.RESTART:
         return [_new_member(tx, service, change)]
     if stopping.is_stopped(service.spec) and not (is_named and runs.is_scheduled(service)):

@@ -149,6 +149,7 @@ def _restore_checkpoint(tx: WriteTx, deployment: Deployment, now: float, rng: Ra
         deployment.checkpoint,
         changes.new_note(deployment, RevisionNote.STACK_ROLLBACK, now),
         rng,
+        warnings=deployment.warnings,
         skipped=skipped,
     )
     members = {member.name: member for member in earlier if not member.pending}

@@ -76,7 +76,9 @@ class Rollback:
         deployment.restored, before = revision.number, self._services()
         originals = restore.members_of(tx, revision, {})  # The restoration may prune them.
         deployment.members.extend(
-            changes.restore_stack(tx, history, target, self._note(), self.rng)
+            changes.restore_stack(
+                tx, history, target, self._note(), self.rng, warnings=deployment.warnings
+            )
         )
         restored = (item.spec for item in self._services())
         DataChanges(tx, restored, before, deployment.origin, is_pruned=True).report(deployment)

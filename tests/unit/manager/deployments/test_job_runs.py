@@ -13,7 +13,7 @@ from swarmd.rules.lifecycle import switching
 from swarmd.rules.replicas.summary import Summary
 from tests.unit.manager.common.history.releases import version_of
 from tests.unit.manager.control_plane import Condition, State
-from tests.unit.manager.deployments.stacks import member, migration, release
+from tests.unit.manager.deployments.stacks import member, migration, release, report
 from workers.manager.common.facts import facts_of
 
 
@@ -62,6 +62,12 @@ async def succeed(plane, *specs, **fields):
 
 async def operate(plane, action, name="bill"):
     return await plane.begin_operation(action, service_ids=[plane.service(name).id])
+
+
+async def switch_stack(plane, action):
+    deployment = await plane.finish(await plane.begin_operation(action, stacks=["shop"]))
+    assert Deployment.SUCCEEDED == deployment.state, deployment.cause
+    return deployment
 
 
 async def reboot(plane):
@@ -221,6 +227,15 @@ async def test_cancelled_run_is_shown_and_fails_the_command_that_awaits_it(plane
     assert "scheduled: run 1 was cancelled after 5s" == status(plane)
 
 
+@pytest.mark.parametrize(("options", "is_advised"), [({}, True), ({"timeout": "1h"}, False)])
+async def test_timeout_is_advised_only_if_there_is_none(plane, options, is_advised):
+    plane.slow.add(("bill", 1))
+    await succeed(plane, job(1, "@every 60s", **options))
+    await plane.wait(190)
+    assert "run 1 has not ended" in status(plane)
+    assert is_advised == ("--schedule-timeout" in status(plane))
+
+
 async def test_stop_and_start_do_not_hide_a_hung_job(plane):
     plane.slow.add(("bill", 1))
     await succeed(plane, job(1, "@every 60s"))
@@ -371,11 +386,79 @@ async def test_start_of_a_stack_does_not_repeat_a_cancelled_run(plane, ledger):
     await plane.apply(member("web", 1))
     (warning,) = (await succeed(plane, action=Deployment.STOP)).warnings
     assert "of bill was cancelled" in warning
-    assert not (await succeed(plane, action=Deployment.START)).warnings
+    (warning,) = (await succeed(plane, action=Deployment.START)).warnings
+    assert "bill was cancelled: `swarmd start bill` runs it again" == warning
     assert ([("bill", 1)], [1]) == (ledger, plane.versions())
     await operate(plane, Deployment.START)
     await plane.wait(5)
     assert 2 == len(ledger)
+
+
+async def test_start_of_a_stack_does_not_repeat_a_failed_run(plane, ledger):
+    plane.broken.add(("bill", 1))
+    await plane.apply(job())
+    await plane.apply(member("web", 1))
+    await succeed(plane, action=Deployment.STOP)
+    (warning,) = (await switch_stack(plane, Deployment.START)).warnings
+    assert "bill has failed: `swarmd start bill` runs it again" == warning
+    assert ([("bill", 1)], [1]) == (ledger, plane.versions())
+    assert status(plane).startswith("failed: ")
+    await plane.finish(await operate(plane, Deployment.START))
+    assert 2 == len(ledger)
+
+
+@pytest.mark.parametrize("action", [Deployment.START, Deployment.RESTART])
+@pytest.mark.parametrize("is_first", [True, False])
+async def test_schedule_that_was_stopped_by_name_resumes_only_by_name(
+    plane, ledger, action, is_first
+):
+    await succeed(plane, job(1, "@every 60s"), member("web", 1))
+    if not is_first:
+        await succeed(plane, action=Deployment.STOP)
+    await plane.finish(await operate(plane, Deployment.STOP))
+    await succeed(plane, job(2, "@every 60s"), member("web", 1))
+    await succeed(plane, action=Deployment.STOP)
+    (warning,) = (await switch_stack(plane, action)).warnings
+    assert "bill was stopped by name: `swarmd start bill` resumes its schedule" == warning
+    await plane.wait(130)
+    assert ([], [1]) == (ledger, plane.versions())
+    await plane.finish(await operate(plane, Deployment.START))
+    await succeed(plane, action=Deployment.STOP)
+    assert not (await switch_stack(plane, action)).warnings
+    await plane.wait(60)
+    assert [("bill", 2)] == ledger
+
+
+@pytest.mark.parametrize("cause", ["rollback", "failure", "restart"])
+async def test_side_effect_that_resumes_a_schedule_is_reported(plane, cause):
+    await succeed(plane, job(1, "@daily"), member("web", 1))
+    paused = job(1, "@daily")
+    paused.annotations.labels[labels.CRON_PAUSED] = "true"
+    if cause == "rollback":
+        await succeed(plane, paused, member("web", 1))
+        deployment = await succeed(plane, action=Deployment.ROLLBACK)
+    elif cause == "failure":
+        plane.broken.add(("web", 2))
+        deployment = await plane.run(paused, member("web", 2), rollback_on_failure=True)
+    else:
+        await plane.finish(await operate(plane, Deployment.STOP))
+        deployment = await plane.finish(await operate(plane, Deployment.RESTART))
+    assert ["the schedule of bill has resumed"] == deployment.warnings
+
+
+async def test_run_during_a_failed_migration_names_the_release_that_it_ran(plane, ledger):
+    await succeed(plane, *release(1), report(1))
+    plane.slow.update({("migrate", 2), ("report", 1)})
+    deployment = await plane.begin(*release(2), report(2), rollback_on_failure=True)
+    await plane.wait(60)
+    plane.broken.add(("migrate", 2))
+    plane.slow.remove(("migrate", 2))
+    assert Deployment.ROLLED_BACK == (await plane.finish(deployment)).state
+    plane.slow.clear()
+    await plane.wait(10)
+    (run,) = plane.service("report").runs.entries
+    assert (Run.SUCCEEDED, 1) == (run.outcome, run.revision)
+    assert [("report", 1)] == [entry for entry in ledger if entry[0] == "report"]
 
 
 async def test_missed_run_waits_for_the_dependency_that_a_power_cut_has_ended(plane, ledger):

@@ -116,7 +116,10 @@ async def test_stop_succeeds_if_a_waiting_deployment_follows_at_once(plane):
     result = await plane.finish(operation)
     assert (result.state, result.warnings) == (
         Deployment.SUCCEEDED,
-        ["another client has started migrate again"],
+        [
+            "the run of migrate was cancelled: check its effects",
+            "another client has started migrate again",
+        ],
     )
 
 
