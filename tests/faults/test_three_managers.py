@@ -376,7 +376,8 @@ def test_autolocked_managers_require_unlock_after_restart(managers: DocumentedCl
     one.run_documented("swarmd unlock", stdin=f"{key[0]}\n")
     message = wait_quorum_error(one)
     assert "2 of the 3 managers cannot be reached" in message
-    assert [True, True] == [f"at {node.address}" in message for node in managers.others(one)]
+    for node in managers.others(one):
+        assert f"at {node.address}" in message
     assert "Start or unlock the missing managers" in message
     for node in managers.others(one):
         node.run_documented("swarmd unlock", stdin=f"{key[0]}\n")

@@ -28,13 +28,15 @@ def test_rollback_ends_without_its_client_and_two_leaders(managers: Managers, tm
         managers.wait_replaced(leader)
         managers.wait_healthy()
 
+    def deploy(version):
+        repeats = {"x-swarmd": {"skip_on_rollback": False}}  # This holds the rollback open.
+        return write_release(tmp_path, version, MIGRATION, user="root", **repeats)
+
     node = managers.nodes[0]
     (tmp_path / "go-1").touch()
-    ctl(node, f"{write_release(tmp_path, 1, MIGRATION, user='root')} shop")
+    ctl(node, f"{deploy(1)} shop")
     try:
-        with spawn(
-            node, f"{write_release(tmp_path, 2, MIGRATION, user='root')} --rollback-on-failure shop"
-        ) as client:
+        with spawn(node, f"{deploy(2)} --rollback-on-failure shop") as client:
             try:
                 wait(lambda: "start-2" in steps(), "the migration")
             finally:
