@@ -35,9 +35,7 @@ def complete(tx: ReadTx, service: api.Service, result: Run, now: float, *, is_la
         reported = max(times.seconds(task.status.timestamp) for task in own)
         result.ended_at = min(now, max(run.started_at, reported))
     if own:  # A run that begins during a migration gets an older release than its service has.
-        history = service_history.read(tx, service)
+        task, history = own[0], service_history.read(tx, service)
         then = (item for item in history if item.number <= run.revision)
-        result.revision = releases.revision_of(own[0], then) or releases.revision_of(
-            own[0], history
-        )
+        result.revision = releases.revision_of(task, then) or releases.revision_of(task, history)
     return result
