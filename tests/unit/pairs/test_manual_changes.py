@@ -36,15 +36,19 @@ def test_only_replicas_that_are_down_start(action):
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_start_runs_a_failed_program_once_and_no_migration(mode):
+def test_start_runs_a_failed_program_once_and_no_job_or_migration(mode):
     async def script(cluster):
         await cluster.add("migrate", ONCE, mode=mode, boot=False)
         await cluster.add("broken", FAILS, mode=mode, boot=False)
         await cluster.add("web", after="broken,migrate=completed")
         await cluster.stack(Deployment.STOP)
         cluster.starts.clear()
-        for expected in ({"broken": 1, "web": 1}, {"broken": 1}):
-            assert (await cluster.stack(Deployment.START)).state == Deployment.FAILED
+        is_job = mode.endswith("_job")
+        state, repeated = (
+            (Deployment.SUCCEEDED, {}) if is_job else (Deployment.FAILED, {"broken": 1})
+        )
+        for expected in ({**repeated, "web": 1}, repeated):
+            assert (await cluster.stack(Deployment.START)).state == state
             assert await cluster.new_starts(10) == expected
 
     simulate(script)
