@@ -162,16 +162,12 @@ def test_terminal_colours_respect_no_color(node: RealNode, no_color: str, has_co
     assert (2 if has_colour else 0) == len(colours)
 
 
-def test_hung_agent_is_reported_and_logs_recover(node: RealNode):
+def test_successor_of_a_hung_agent_answers_the_request(node: RealNode):
     agent = node.worker_pid("agent")
     freeze(agent)
-    result = node.ctl("service", "logs", "web")
-    assert 1 == result.returncode
-    assert re.fullmatch(r"Error: the log is incomplete: node \S+ \(\w+\) \w+\n", result.stderr)
-    node.wait_ready(without=agent)
-    wait(lambda: 0 == node.ctl("service", "logs", "web").returncode, "complete logs")
     out, err = logs(node, "service", "logs", "--raw", "web")
     assert (["out", "out"], ["err", "err"]) == (out, err)
+    node.wait_ready(without=agent)
 
 
 def test_removed_tasks_are_selected_by_replica_or_id(node: RealNode):
