@@ -341,6 +341,7 @@ class Deployment(_message.Message):
     NEW_DATA_FIELD_NUMBER: _builtins.int
     REMOVED_STACKS_FIELD_NUMBER: _builtins.int
     OBJECTS_FIELD_NUMBER: _builtins.int
+    COMMIT_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     sequence: _builtins.int
     """Orders deployments, even if the clock is set back."""
@@ -406,6 +407,10 @@ class Deployment(_message.Message):
 
     @_builtins.property
     def objects(self) -> _containers.RepeatedCompositeFieldContainer[Global___Deployment.Object]: ...
+    @_builtins.property
+    def commit(self) -> _revisions_pb2.Commit:
+        """DEPLOY: as in the request."""
+
     def __init__(
         self,
         *,
@@ -438,10 +443,11 @@ class Deployment(_message.Message):
         new_data: _abc.Iterable[_builtins.str] | None = ...,
         removed_stacks: _abc.Iterable[_builtins.str] | None = ...,
         objects: _abc.Iterable[Global___Deployment.Object] | None = ...,
+        commit: _revisions_pb2.Commit | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["checkpoint", b"checkpoint", "meta", b"meta", "origin", b"origin", "since", b"since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["checkpoint", b"checkpoint", "commit", b"commit", "meta", b"meta", "origin", b"origin", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cause", b"cause", "checkpoint", b"checkpoint", "created_id", b"created_id", "created_name", b"created_name", "detached", b"detached", "ending", b"ending", "failures", b"failures", "id", b"id", "interrupted", b"interrupted", "is_certificate", b"is_certificate", "locks", b"locks", "members", b"members", "meta", b"meta", "new_data", b"new_data", "objects", b"objects", "origin", b"origin", "removed_stacks", b"removed_stacks", "restored", b"restored", "revision", b"revision", "rollback_members", b"rollback_members", "rollback_on_failure", b"rollback_on_failure", "scope", b"scope", "sequence", b"sequence", "since", b"since", "state", b"state", "subject", b"subject", "timeout_seconds", b"timeout_seconds", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cause", b"cause", "checkpoint", b"checkpoint", "commit", b"commit", "created_id", b"created_id", "created_name", b"created_name", "detached", b"detached", "ending", b"ending", "failures", b"failures", "id", b"id", "interrupted", b"interrupted", "is_certificate", b"is_certificate", "locks", b"locks", "members", b"members", "meta", b"meta", "new_data", b"new_data", "objects", b"objects", "origin", b"origin", "removed_stacks", b"removed_stacks", "restored", b"restored", "revision", b"revision", "rollback_members", b"rollback_members", "rollback_on_failure", b"rollback_on_failure", "scope", b"scope", "sequence", b"sequence", "since", b"since", "state", b"state", "subject", b"subject", "timeout_seconds", b"timeout_seconds", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -463,6 +469,8 @@ class StartDeploymentRequest(_message.Message):
     DIRECTORY_FIELD_NUMBER: _builtins.int
     EMPTY_DATA_FIELD_NUMBER: _builtins.int
     FILE_CHOICES_FIELD_NUMBER: _builtins.int
+    INACTIVE_FIELD_NUMBER: _builtins.int
+    COMMIT_FIELD_NUMBER: _builtins.int
     REVISION_FIELD_NUMBER: _builtins.int
     DATA_FIELD_NUMBER: _builtins.int
     id: _builtins.str
@@ -491,6 +499,14 @@ class StartDeploymentRequest(_message.Message):
     def file_choices(self) -> _revisions_pb2.FileChoices:
         """DEPLOY: replaces the stack's choices, if it is set."""
 
+    @_builtins.property
+    def inactive(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """DEPLOY: the services of inactive profiles, which `prune` keeps."""
+
+    @_builtins.property
+    def commit(self) -> _revisions_pb2.Commit:
+        """DEPLOY: unset if the files are not in a Git checkout."""
+
     def __init__(
         self,
         *,
@@ -506,12 +522,14 @@ class StartDeploymentRequest(_message.Message):
         directory: _builtins.str = ...,
         empty_data: _builtins.bool = ...,
         file_choices: _revisions_pb2.FileChoices | None = ...,
+        inactive: _abc.Iterable[_builtins.str] | None = ...,
+        commit: _revisions_pb2.Commit | None = ...,
         revision: _builtins.int = ...,
         data: _builtins.bytes = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["file_choices", b"file_choices"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["commit", b"commit", "file_choices", b"file_choices"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "after", b"after", "data", b"data", "detached", b"detached", "directory", b"directory", "empty_data", b"empty_data", "file_choices", b"file_choices", "id", b"id", "prune", b"prune", "revision", b"revision", "rollback_on_failure", b"rollback_on_failure", "specs", b"specs", "subject", b"subject", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "after", b"after", "commit", b"commit", "data", b"data", "detached", b"detached", "directory", b"directory", "empty_data", b"empty_data", "file_choices", b"file_choices", "id", b"id", "inactive", b"inactive", "prune", b"prune", "revision", b"revision", "rollback_on_failure", b"rollback_on_failure", "specs", b"specs", "subject", b"subject", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -733,6 +751,7 @@ class GetDeploymentCheckRequest(_message.Message):
     NETWORKS_FIELD_NUMBER: _builtins.int
     SECRETS_FIELD_NUMBER: _builtins.int
     CONFIGS_FIELD_NUMBER: _builtins.int
+    INACTIVE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The name of the stack."""
     prune: _builtins.bool
@@ -748,6 +767,10 @@ class GetDeploymentCheckRequest(_message.Message):
     def secrets(self) -> _containers.RepeatedCompositeFieldContainer[_specs_pb2.SecretSpec]: ...
     @_builtins.property
     def configs(self) -> _containers.RepeatedCompositeFieldContainer[_specs_pb2.ConfigSpec]: ...
+    @_builtins.property
+    def inactive(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """As in StartDeploymentRequest."""
+
     def __init__(
         self,
         *,
@@ -757,10 +780,11 @@ class GetDeploymentCheckRequest(_message.Message):
         networks: _abc.Iterable[_specs_pb2.NetworkSpec] | None = ...,
         secrets: _abc.Iterable[_specs_pb2.SecretSpec] | None = ...,
         configs: _abc.Iterable[_specs_pb2.ConfigSpec] | None = ...,
+        inactive: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "name", b"name", "networks", b"networks", "prune", b"prune", "secrets", b"secrets", "specs", b"specs"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "inactive", b"inactive", "name", b"name", "networks", b"networks", "prune", b"prune", "secrets", b"secrets", "specs", b"specs"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -23,6 +23,7 @@ from swarmd.rules import labels, supervisor_programs
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import dependencies, manual_changes, stopping, switching
 from swarmd.rules.networking import domains
+from swarmd.rules.program_names import name_of
 from swarmd.rules.releases import canaries, deployments, payload_versions
 from swarmd.rules.runtime import replica_data
 from swarmd.store import ReadTx, WriteTx, by
@@ -133,6 +134,7 @@ class Plan:
             since=times.timestamp(self.now),
             timeout_seconds=request.timeout_seconds,
             detached=request.detached,
+            commit=request.commit if request.HasField("commit") else None,
         )
         if isinstance(self.operation, AwaitChangesRequest):
             service_changes.plan(tx, self.operation, deployment, self.now)
@@ -234,7 +236,7 @@ class Plan:
         if existing:
             outcomes.mark_attempt(tx, request.subject, failed=False)
         if request.prune:  # this comes first, because it releases ports
-            for name in sorted(existing.keys() - self.specs.keys()):
+            for name in sorted(existing.keys() - self.specs.keys() - set(request.inactive)):
                 self._add(existing[name], Deployment.REMOVE)
         for spec in request.specs:
             name, declared = spec.annotations.name, manual_changes.scale_of(spec)
@@ -276,7 +278,8 @@ class Plan:
             self.deployment.warnings.extend(warnings)
 
     def _check_data(self, existing: list[api.Service]) -> None:
-        specs, origin = self.specs.values(), self.deployment.origin
+        inactive = (item.spec for item in existing if name_of(item) in self.request.inactive)
+        specs, origin = [*inactive, *self.specs.values()], self.deployment.origin
         data = DataChanges(self.tx, specs, existing, origin, is_pruned=self.request.prune)
         data.check(allows_empty=self.request.empty_data)
         data.report(self.deployment)

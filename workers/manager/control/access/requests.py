@@ -244,7 +244,7 @@ def check_deployment(request: Request) -> None:
 
 
 def _pruned_ids(request: Request, stack: str) -> set[str]:
-    kept = {spec.annotations.name for spec in request.message.specs}
+    kept = {*request.message.inactive, *(spec.annotations.name for spec in request.message.specs)}
     existing = stack_history.list_services(request.tx, stack) if request.message.prune else []
     return {service.id for service in existing if service.spec.annotations.name not in kept}
 
