@@ -244,6 +244,11 @@ def is_failure_hook(task: api.Task) -> bool:
     return TaskLabel.FAILURE_HOOK.is_set(task)
 
 
+def runs_once(task: api.Task) -> bool:
+    """Return whether the task belongs to a job or migration that no interruption repeats."""
+    return TaskLabel.RUNS_ONCE.is_set(task)
+
+
 def belongs_to_service(task: api.Task) -> bool:
     """Return whether the task belongs to a service. Network attachment tasks do not."""
     return task.service_id != ""

@@ -78,10 +78,9 @@ class DeploymentCalls(ABC):
 
     async def wait_for_lock(self, other: Any) -> None:
         """Wait for the end of another deployment. End it if it is blocked and may be given up."""
-        is_undone = self._is_undoing(other)
-        while self.is_active(other):
-            if other.detached or is_undone:
-                probe = {"id": other.id, "only_if_blocked": True, "for_rollback": is_undone}
+        while self.is_active(other) and not await self.is_replaced():
+            if other.detached:
+                probe = {"id": other.id, "only_if_blocked": True}
                 other = (await self.call("CancelDeployment", probe)).deployment
                 if not self.is_active(other):
                     return
@@ -100,8 +99,8 @@ class DeploymentCalls(ABC):
             self._announced = remedy
             self._notify(f"Waiting: {obstacle}; you can {remedy}")
 
-    def _is_undoing(self, other: Any) -> bool:  # noqa: ARG002
-        """Return whether this deployment rolls back the stack that the other one changes."""
+    async def is_replaced(self) -> bool:
+        """Return whether a later request has taken this one's place in the queue."""
         return False
 
     @abstractmethod

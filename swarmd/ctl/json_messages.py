@@ -252,6 +252,9 @@ class Member(Message):
     slots: Sequence[int] = ()
     down: Sequence[str] = ()
     run: int = 0
+    staged: bool = False
+    is_migration: bool = False
+    builds: Sequence[str] = ()
 
 
 class DeploymentFailure(Message):
@@ -292,6 +295,8 @@ class Deployment(Message):
     scope: Sequence[str] = ()
     new_data: Sequence[str] = ()
     removed_stacks: Sequence[str] = ()
+    next_step: int = 0
+    session: str = ""
     _nested = dict(meta=Meta, origin=Origin, failures=DeploymentFailure, members=Member, rollback_members=Member)
 
 

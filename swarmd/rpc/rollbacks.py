@@ -12,9 +12,9 @@ from swarmd.rules.releases import revisions, rollbacks
 async def find_target(releases: Any, service: api.Service) -> rollbacks.Target:
     """Ask the leader for the target, using a ReleasesStub."""
     chosen = (await releases.ListRevisions(ListRevisionsRequest(service_id=service.id))).rollback
-    if chosen.refusal:
-        raise FailedPreconditionError(chosen.refusal)
-    return rollbacks.Target(chosen.spec, chosen.number, chosen.is_previous, chosen.nothing_to_undo)
+    if refusal := chosen.refusal or chosen.nothing_to_undo:
+        raise FailedPreconditionError(refusal)
+    return rollbacks.Target(chosen.spec, chosen.number, chosen.is_previous)
 
 
 async def roll_back(

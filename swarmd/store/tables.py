@@ -104,7 +104,7 @@ def _config_keys(spec: api.TaskSpec) -> Keys:
     return tuple(reference.config_id for reference in references) if references else ()
 
 
-def _dependency_keys(service: api.Service) -> Keys:
+def _dependency_keys(service: api.Service | Revision) -> Keys:
     text = service.spec.annotations.labels.get(DEPENDS_ON)
     return tuple(item.partition("=")[0].strip() for item in text.split(",")) if text else ()
 
@@ -196,6 +196,10 @@ _JOURNAL_INDEXES: Final[Mapping[str, Callable[[JournalPage], Keys]]] = {
     "owner": lambda page: (page.owner_id,),
     "node": _page_node_keys,
 }
+_REVISION_INDEXES: Final[Mapping[str, Callable[[Revision], Keys]]] = {
+    "service": lambda revision: (revision.service_id,),
+    "dependency": lambda revision: () if revision.number else _dependency_keys(revision),
+}
 _DATA_INDEXES: Final[Mapping[str, Callable[[ReplicaData], Keys]]] = {
     "node": lambda record: tuple(copy.node_id for copy in record.copies),
     "data": lambda record: tuple({copy.stamp.id for copy in record.copies} - {""}),
@@ -218,7 +222,7 @@ KINDS: Final[tuple[Kind[Any], ...]] = (
 SWARMD_KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("breaker", "breakers", Breaker, {}, unique=None),
     Kind("journal", "journal", JournalPage, _JOURNAL_INDEXES, unique=None),
-    Kind("revision", "revisions", Revision, {"service": lambda r: (r.service_id,)}, unique=None),
+    Kind("revision", "revisions", Revision, _REVISION_INDEXES, unique=None),
     Kind("stack_history", "stack_histories", StackHistory, {}, unique=None),
     Kind("backup", "backups", LastBackup, {}, unique=None),
     Kind("command", "commands", LastCommand, {}, unique=None),

@@ -5,7 +5,8 @@ commits and applies them. One overlay serves a whole commit group: each change s
 ones, and a change that raises is rolled back.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
@@ -366,6 +367,17 @@ class WriteTx(ReadTx):
         self.size += size
         self.writes += len(rows)
         return result
+
+    @contextmanager
+    def trial(self) -> Iterator[None]:
+        """Discard the block's writes, and keep the earlier ones of the change."""
+        undo, touched, event_count = self._undo, dict(self._touched), len(self.events)
+        self._undo = []
+        try:
+            yield
+        finally:
+            self._roll_back(event_count)
+            self._undo, self._touched = undo, touched
 
     def stamp(self, meta: api.Meta, *, created: bool) -> None:
         meta.version.index = self.version

@@ -68,6 +68,8 @@ class Deployment(_message.Message):
         FAILED: Deployment._State.ValueType  # 3
         ROLLED_BACK: Deployment._State.ValueType  # 4
         CANCELLED: Deployment._State.ValueType  # 5
+        WAITING: Deployment._State.ValueType  # 6
+        """Queued. It has no lock, and is not listed."""
 
     class State(_State, metaclass=_StateEnumTypeWrapper): ...
     RUNNING: Deployment.State.ValueType  # 0
@@ -76,6 +78,8 @@ class Deployment(_message.Message):
     FAILED: Deployment.State.ValueType  # 3
     ROLLED_BACK: Deployment.State.ValueType  # 4
     CANCELLED: Deployment.State.ValueType  # 5
+    WAITING: Deployment.State.ValueType  # 6
+    """Queued. It has no lock, and is not listed."""
 
     class _Change:
         ValueType = _typing.NewType("ValueType", _builtins.int)
@@ -133,13 +137,16 @@ class Deployment(_message.Message):
         SLOTS_FIELD_NUMBER: _builtins.int
         DOWN_FIELD_NUMBER: _builtins.int
         RUN_FIELD_NUMBER: _builtins.int
+        STAGED_FIELD_NUMBER: _builtins.int
+        IS_MIGRATION_FIELD_NUMBER: _builtins.int
+        BUILDS_FIELD_NUMBER: _builtins.int
         name: _builtins.str
         service_id: _builtins.str
         change: Global___Deployment.Change.ValueType
         pending: _builtins.bool
         """Set until the change is made."""
         step: _builtins.int
-        """A stack stops and starts in steps, each of which waits for the previous one."""
+        """A stack is deployed, stopped and started in steps, each of which waits for the previous one."""
         spec_version: _builtins.int
         """The service as the deployment left it, for detecting changes by other clients."""
         revision: _builtins.int
@@ -153,6 +160,10 @@ class Deployment(_message.Message):
         """Why there was nothing to stop or start, such as "is already stopped"."""
         run: _builtins.int
         """The run of a scheduled job that it waits for, or 0 for the latest."""
+        staged: _builtins.bool
+        """Set once the new spec is stored, as a Revision without a number, until the member's step."""
+        is_migration: _builtins.bool
+        """Whether another service of the files waits for its completion."""
         @_builtins.property
         def declared(self) -> _objects_pb2.Service.Scale:
             """What the stack file declares, which a manual stop or start may override."""
@@ -168,6 +179,10 @@ class Deployment(_message.Message):
         @_builtins.property
         def down(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
             """The slots or node IDs of the replicas that were already down, and that it does not replace."""
+
+        @_builtins.property
+        def builds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+            """The IDs of the tasks that build its release."""
 
         def __init__(
             self,
@@ -189,10 +204,13 @@ class Deployment(_message.Message):
             slots: _abc.Iterable[_builtins.int] | None = ...,
             down: _abc.Iterable[_builtins.str] | None = ...,
             run: _builtins.int = ...,
+            staged: _builtins.bool = ...,
+            is_migration: _builtins.bool = ...,
+            builds: _abc.Iterable[_builtins.str] | None = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _typing.Literal["declared", b"declared", "replica", b"replica"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["all_at_once", b"all_at_once", "change", b"change", "declared", b"declared", "down", b"down", "halted", b"halted", "is_named", b"is_named", "name", b"name", "pending", b"pending", "remark", b"remark", "replica", b"replica", "revision", b"revision", "run", b"run", "service_id", b"service_id", "slots", b"slots", "spec_version", b"spec_version", "step", b"step", "stopped", b"stopped"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["all_at_once", b"all_at_once", "builds", b"builds", "change", b"change", "declared", b"declared", "down", b"down", "halted", b"halted", "is_migration", b"is_migration", "is_named", b"is_named", "name", b"name", "pending", b"pending", "remark", b"remark", "replica", b"replica", "revision", b"revision", "run", b"run", "service_id", b"service_id", "slots", b"slots", "spec_version", b"spec_version", "staged", b"staged", "step", b"step", "stopped", b"stopped"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -342,6 +360,8 @@ class Deployment(_message.Message):
     REMOVED_STACKS_FIELD_NUMBER: _builtins.int
     OBJECTS_FIELD_NUMBER: _builtins.int
     COMMIT_FIELD_NUMBER: _builtins.int
+    NEXT_STEP_FIELD_NUMBER: _builtins.int
+    SESSION_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     sequence: _builtins.int
     """Orders deployments, even if the clock is set back."""
@@ -369,6 +389,10 @@ class Deployment(_message.Message):
     """FAILED or CANCELLED, while its services are halted in several transactions."""
     is_certificate: _builtins.bool
     """Set if the new version of a secret is the certificate of a service's domains."""
+    next_step: _builtins.int
+    """DEPLOY: the first step that has pending members, or 0."""
+    session: _builtins.str
+    """As in the request."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property
@@ -444,10 +468,12 @@ class Deployment(_message.Message):
         removed_stacks: _abc.Iterable[_builtins.str] | None = ...,
         objects: _abc.Iterable[Global___Deployment.Object] | None = ...,
         commit: _revisions_pb2.Commit | None = ...,
+        next_step: _builtins.int = ...,
+        session: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["checkpoint", b"checkpoint", "commit", b"commit", "meta", b"meta", "origin", b"origin", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cause", b"cause", "checkpoint", b"checkpoint", "commit", b"commit", "created_id", b"created_id", "created_name", b"created_name", "detached", b"detached", "ending", b"ending", "failures", b"failures", "id", b"id", "interrupted", b"interrupted", "is_certificate", b"is_certificate", "locks", b"locks", "members", b"members", "meta", b"meta", "new_data", b"new_data", "objects", b"objects", "origin", b"origin", "removed_stacks", b"removed_stacks", "restored", b"restored", "revision", b"revision", "rollback_members", b"rollback_members", "rollback_on_failure", b"rollback_on_failure", "scope", b"scope", "sequence", b"sequence", "since", b"since", "state", b"state", "subject", b"subject", "timeout_seconds", b"timeout_seconds", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cause", b"cause", "checkpoint", b"checkpoint", "commit", b"commit", "created_id", b"created_id", "created_name", b"created_name", "detached", b"detached", "ending", b"ending", "failures", b"failures", "id", b"id", "interrupted", b"interrupted", "is_certificate", b"is_certificate", "locks", b"locks", "members", b"members", "meta", b"meta", "new_data", b"new_data", "next_step", b"next_step", "objects", b"objects", "origin", b"origin", "removed_stacks", b"removed_stacks", "restored", b"restored", "revision", b"revision", "rollback_members", b"rollback_members", "rollback_on_failure", b"rollback_on_failure", "scope", b"scope", "sequence", b"sequence", "session", b"session", "since", b"since", "state", b"state", "subject", b"subject", "timeout_seconds", b"timeout_seconds", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -462,6 +488,8 @@ class StartDeploymentRequest(_message.Message):
     SUBJECT_FIELD_NUMBER: _builtins.int
     TIMEOUT_SECONDS_FIELD_NUMBER: _builtins.int
     DETACHED_FIELD_NUMBER: _builtins.int
+    QUEUED_FIELD_NUMBER: _builtins.int
+    SESSION_FIELD_NUMBER: _builtins.int
     SPECS_FIELD_NUMBER: _builtins.int
     PRUNE_FIELD_NUMBER: _builtins.int
     ROLLBACK_ON_FAILURE_FIELD_NUMBER: _builtins.int
@@ -479,6 +507,12 @@ class StartDeploymentRequest(_message.Message):
     subject: _builtins.str
     timeout_seconds: _builtins.float
     detached: _builtins.bool
+    queued: _builtins.bool
+    """Set if QueueDeployment has accepted the ID."""
+    session: _builtins.str
+    """The same for all commands of one script. A rollback with a session that is not queued undoes
+    no other session's deployment.
+    """
     prune: _builtins.bool
     rollback_on_failure: _builtins.bool
     after: _builtins.int
@@ -515,6 +549,8 @@ class StartDeploymentRequest(_message.Message):
         subject: _builtins.str = ...,
         timeout_seconds: _builtins.float = ...,
         detached: _builtins.bool = ...,
+        queued: _builtins.bool = ...,
+        session: _builtins.str = ...,
         specs: _abc.Iterable[_specs_pb2.ServiceSpec] | None = ...,
         prune: _builtins.bool = ...,
         rollback_on_failure: _builtins.bool = ...,
@@ -529,7 +565,7 @@ class StartDeploymentRequest(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["commit", b"commit", "file_choices", b"file_choices"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "after", b"after", "commit", b"commit", "data", b"data", "detached", b"detached", "directory", b"directory", "empty_data", b"empty_data", "file_choices", b"file_choices", "id", b"id", "inactive", b"inactive", "prune", b"prune", "revision", b"revision", "rollback_on_failure", b"rollback_on_failure", "specs", b"specs", "subject", b"subject", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "after", b"after", "commit", b"commit", "data", b"data", "detached", b"detached", "directory", b"directory", "empty_data", b"empty_data", "file_choices", b"file_choices", "id", b"id", "inactive", b"inactive", "prune", b"prune", "queued", b"queued", "revision", b"revision", "rollback_on_failure", b"rollback_on_failure", "session", b"session", "specs", b"specs", "subject", b"subject", "timeout_seconds", b"timeout_seconds"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -669,7 +705,7 @@ Global___AwaitChangesRequest: _TypeAlias = AwaitChangesRequest  # noqa: Y015
 
 @_typing.final
 class StartRemovalRequest(_message.Message):
-    """A removal waits for no lock. While it is active, it is listed, and deployments wait for it."""
+    """A removal waits for a running migration, but for no lock. While it is active, it is listed, and deployments wait for it."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1005,24 +1041,20 @@ class CancelDeploymentRequest(_message.Message):
 
     ID_FIELD_NUMBER: _builtins.int
     ONLY_IF_BLOCKED_FIELD_NUMBER: _builtins.int
-    FOR_ROLLBACK_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     only_if_blocked: _builtins.bool
     """Sent by a client that waits for the lock. The deployment then fails if it is detached, has no
     automatic rollback and only waits for tasks that cannot start. Otherwise it continues.
     """
-    for_rollback: _builtins.bool
-    """Set if that client wants to roll back. Any deployment then fails if its release does not start."""
     def __init__(
         self,
         *,
         id: _builtins.str = ...,
         only_if_blocked: _builtins.bool = ...,
-        for_rollback: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["for_rollback", b"for_rollback", "id", b"id", "only_if_blocked", b"only_if_blocked"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "only_if_blocked", b"only_if_blocked"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

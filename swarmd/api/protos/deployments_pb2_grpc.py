@@ -39,6 +39,11 @@ class DeploymentsStub:
                 request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.SerializeToString,
                 response_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
                 _registered_method=True)
+        self.QueueDeployment = channel.unary_unary(
+                '/swarmd.v1.Deployments/QueueDeployment',
+                request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
+                _registered_method=True)
         self.StartOperation = channel.unary_unary(
                 '/swarmd.v1.Deployments/StartOperation',
                 request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartOperationRequest.SerializeToString,
@@ -86,6 +91,14 @@ class DeploymentsServicer:
 
     def StartDeployment(self, request, context):
         """Starts a deployment, unless another one or a running migration is in the way.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def QueueDeployment(self, request, context):
+        """Makes a deployment or rollback the next one of its stack. Only the ID, action, subject, revision
+        and session are read. The request that waited before fails.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -156,6 +169,11 @@ def add_DeploymentsServicer_to_server(servicer, server):
                     request_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.FromString,
                     response_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.SerializeToString,
             ),
+            'QueueDeployment': grpc.unary_unary_rpc_method_handler(
+                    servicer.QueueDeployment,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.SerializeToString,
+            ),
             'StartOperation': grpc.unary_unary_rpc_method_handler(
                     servicer.StartOperation,
                     request_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartOperationRequest.FromString,
@@ -222,6 +240,33 @@ class Deployments:
             request,
             target,
             '/swarmd.v1.Deployments/StartDeployment',
+            swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def QueueDeployment(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/swarmd.v1.Deployments/QueueDeployment',
             swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.SerializeToString,
             swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
             options,

@@ -33,6 +33,10 @@ class DeploymentsStub:
     def __new__(cls, channel: _aio.Channel) -> DeploymentsAsyncStub: ...
     StartDeployment: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.StartDeploymentRequest, _deployments_pb2.StartDeploymentResponse]
     """Starts a deployment, unless another one or a running migration is in the way."""
+    QueueDeployment: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.StartDeploymentRequest, _deployments_pb2.StartDeploymentResponse]
+    """Makes a deployment or rollback the next one of its stack. Only the ID, action, subject, revision
+    and session are read. The request that waited before fails.
+    """
     StartOperation: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.StartOperationRequest, _deployments_pb2.StartDeploymentResponse]
     """Stops, starts or restarts stacks, services and replicas."""
     AwaitChanges: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.AwaitChangesRequest, _deployments_pb2.StartDeploymentResponse]
@@ -57,6 +61,10 @@ class DeploymentsAsyncStub(DeploymentsStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     StartDeployment: _aio.UnaryUnaryMultiCallable[_deployments_pb2.StartDeploymentRequest, _deployments_pb2.StartDeploymentResponse]  # type: ignore[assignment]
     """Starts a deployment, unless another one or a running migration is in the way."""
+    QueueDeployment: _aio.UnaryUnaryMultiCallable[_deployments_pb2.StartDeploymentRequest, _deployments_pb2.StartDeploymentResponse]  # type: ignore[assignment]
+    """Makes a deployment or rollback the next one of its stack. Only the ID, action, subject, revision
+    and session are read. The request that waited before fails.
+    """
     StartOperation: _aio.UnaryUnaryMultiCallable[_deployments_pb2.StartOperationRequest, _deployments_pb2.StartDeploymentResponse]  # type: ignore[assignment]
     """Stops, starts or restarts stacks, services and replicas."""
     AwaitChanges: _aio.UnaryUnaryMultiCallable[_deployments_pb2.AwaitChangesRequest, _deployments_pb2.StartDeploymentResponse]  # type: ignore[assignment]
@@ -84,6 +92,16 @@ class DeploymentsServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_deployments_pb2.StartDeploymentResponse, _abc.Awaitable[_deployments_pb2.StartDeploymentResponse]]:
         """Starts a deployment, unless another one or a running migration is in the way."""
+
+    @_abc_1.abstractmethod
+    def QueueDeployment(
+        self,
+        request: _deployments_pb2.StartDeploymentRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_deployments_pb2.StartDeploymentResponse, _abc.Awaitable[_deployments_pb2.StartDeploymentResponse]]:
+        """Makes a deployment or rollback the next one of its stack. Only the ID, action, subject, revision
+        and session are read. The request that waited before fails.
+        """
 
     @_abc_1.abstractmethod
     def StartOperation(

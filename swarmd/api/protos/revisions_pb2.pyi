@@ -639,7 +639,7 @@ class RollbackTarget(_message.Message):
     is_previous: _builtins.bool
     """Whether it is the service's previous spec, which UpdateService restores."""
     nothing_to_undo: _builtins.str
-    """The explanation, if a failed release has already been rolled back."""
+    """A refusal that only 0.8.0 sends."""
     refusal: _builtins.str
     """Why there is no target. The other fields are then empty."""
     @_builtins.property

@@ -1,11 +1,14 @@
 """Call the Deployments API."""
 
 import asyncio
+import hashlib
+import os
 from collections.abc import Awaitable, Callable
 from random import SystemRandom
 from typing import Any, Final
 
 import click
+from grpc import aio
 
 from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
@@ -62,7 +65,8 @@ async def start_operation(
     """Start an operation on the leader."""
     request.id = ids.new_id(SystemRandom())
     request.timeout_seconds = min(timeout_seconds or 0, NO_LIMIT_SECONDS)
-    calls, method = Calls(control, request.id), request.DESCRIPTOR.name.removesuffix("Request")
+    calls = Calls(control, request.id, timeout_seconds or None)
+    method = request.DESCRIPTOR.name.removesuffix("Request")
     # `start` reports that a refusal has changed nothing, which is untrue for an awaited change.
     send = calls.call if isinstance(request, messages.AwaitChangesRequest) else calls.start
     deployment: Deployment = (await send(method, request)).deployment
@@ -75,15 +79,19 @@ async def start_deployment(
     lock_timeout: float | None,
     add_specs: Callable[[StartDeploymentRequest], Awaitable[None]] | None,
 ) -> Deployment:
-    """Start a deployment. `add_specs` completes the request while the stack has no other one."""
-    request.id = ids.new_id(SystemRandom())
-    undone_stack = request.subject if request.action == Deployment.ROLLBACK else ""
-    calls = Calls(control, request.id, lock_timeout, undone_stack)
+    """Start a deployment. `add_specs` completes the request while the stack has no other one.
+
+    A request that is to be `queued` replaces the one that is waiting, and may be replaced in turn.
+    """
+    request.id, request.session = ids.new_id(SystemRandom()), _session()
+    calls = Calls(control, request.id, lock_timeout)
+    request.queued = request.queued and await calls.enqueue(request)
 
     async def prepare() -> None:
         if add_specs is not None:
             request.after = await _wait_for_turn(control, calls, request.subject)
-            await add_specs(request)
+            if not await calls.is_replaced():
+                await add_specs(request)
         if (size := request.ByteSize()) > MAX_DEPLOYMENT_BYTES:
             raise InvalidArgumentError(
                 f"the specs of {request.subject} have {size:,} bytes, but the limit is"
@@ -93,6 +101,11 @@ async def start_deployment(
 
     deployment: Deployment = (await calls.start("StartDeployment", request, prepare)).deployment
     return deployment
+
+
+def _session() -> str:
+    """Return the same text for the commands of one script, which share a login session."""
+    return hashlib.sha256(f"{os.uname().nodename} {os.getsid(0)}".encode()).hexdigest()[:16]
 
 
 async def _wait_for_turn(control: Control, calls: DeploymentCalls, stack: str) -> int:
@@ -105,7 +118,7 @@ async def _wait_for_turn(control: Control, calls: DeploymentCalls, stack: str) -
         if not listed.deployments:
             return 0
         last: Deployment = listed.deployments[-1]
-        if not deployments.is_active(last):
+        if not deployments.is_active(last) or await calls.is_replaced():
             return last.sequence
         await calls.wait_for_lock(last)
 
@@ -114,21 +127,31 @@ class Calls(DeploymentCalls):
     """The calls through gRPC, with the wording of the `stack` and `service` commands."""
 
     def __init__(
-        self,
-        control: Control,
-        deployment_id: str,
-        lock_timeout: float | None = None,
-        undone_stack: str = "",
+        self, control: Control, deployment_id: str, lock_timeout: float | None = None
     ) -> None:
         super().__init__(deployment_id, lock_timeout)
         self._control = control
-        self._undone_stack = undone_stack
+        self._is_queued = False
 
     def is_active(self, deployment: Deployment) -> bool:
         return deployments.is_active(deployment)
 
-    def _is_undoing(self, other: Deployment) -> bool:
-        return bool(self._undone_stack) and deployments.stacks(other) == [self._undone_stack]
+    async def enqueue(self, request: StartDeploymentRequest) -> bool:
+        """Take the last place in the stack's queue. Return False if the leader has no queues."""
+        try:
+            await self.call("QueueDeployment", request)
+        except aio.AioRpcError as error:
+            if get_status_name(error) != "UNIMPLEMENTED":  # 0.8.0
+                raise
+        else:
+            self._is_queued = True
+        return self._is_queued
+
+    async def is_replaced(self) -> bool:
+        if not self._is_queued:
+            return False
+        response = await self.call("GetDeployment", {"id": self.id})
+        return bool(response.deployment.state != Deployment.WAITING)
 
     async def _send(self, method: str, request: Any) -> Any:
         if isinstance(request, dict):

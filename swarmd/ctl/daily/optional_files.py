@@ -8,7 +8,6 @@ import contextlib
 import os
 import shlex
 import signal
-import sys
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -18,7 +17,7 @@ import click
 
 from swarmd.api.protos.revisions_pb2 import FileChoices
 from swarmd.ctl.output import words
-from swarmd.ctl.output.render import echo_wrapped, warn_wrapped
+from swarmd.ctl.output.render import echo_wrapped, is_interactive, warn_wrapped
 from swarmd.ctl.stacks import file_effects
 from swarmd.ctl.stacks.sources import Sources
 from swarmd.errors import FailedPreconditionError, SwarmError
@@ -26,11 +25,6 @@ from swarmd.errors import FailedPreconditionError, SwarmError
 _OVERRIDES: Final = tuple(
     f"{prefix}compose.override.{suffix}" for prefix in ("", "docker-") for suffix in ("yml", "yaml")
 )
-
-
-def is_interactive() -> bool:
-    """Return whether a person runs the command. Some CI systems provide a terminal too."""
-    return sys.stdin.isatty() and sys.stderr.isatty() and not os.environ.get("CI")
 
 
 def with_all(sources: Sources, *, finds_override: bool) -> Sources:

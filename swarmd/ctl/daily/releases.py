@@ -124,5 +124,5 @@ async def _require_earlier_release(control: Control, service: api.Service) -> No
     """Refuse to undo only a restart, a stop or a change of scale, as Docker's rollback would."""
     target = await rollbacks.find_target(control.releases, service)
     is_same = target.is_previous and revisions.is_same(target.spec, service.spec)
-    if is_same and not target.nothing_to_undo:
+    if is_same:
         raise FailedPreconditionError(f"{name_of(service)} has no earlier release to roll back to")

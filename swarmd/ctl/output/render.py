@@ -78,6 +78,11 @@ def is_terminal() -> bool:
     return sys.stdout.isatty()
 
 
+def is_interactive() -> bool:
+    """Return whether a person runs the command. Some CI systems provide a terminal too."""
+    return sys.stdin.isatty() and sys.stderr.isatty() and not os.environ.get("CI")
+
+
 def use_color() -> bool:
     """Return whether to color the output, honoring NO_COLOR, FORCE_COLOR and TERM."""
     if os.environ.get("NO_COLOR"):

@@ -54,6 +54,8 @@ async def explain_wait(control: Control, service: api.Service, progress: Progres
     """Explain in one line why a service is waiting, with scheduler details if no node fits."""
     from grpc import aio  # noqa: PLC0415 - deferred for startup time
 
+    if progress.goal == "built":  # The service has no task of the release yet.
+        return "; ".join(progress.reasons) or "its release is being built"
     if dependency_wait := (await get_state(control, service.id)).dependency_wait:
         return dependency_wait
     if not progress.reasons:

@@ -159,8 +159,8 @@ async def _add_missing_output(
 
 
 def _is_applied(deployment: Deployment) -> bool:
-    """Return whether the deployment has made all of its changes."""
-    is_pending = any(member.pending for member in deployment.members)
+    """Return whether the deployment has made or staged all of its changes."""
+    is_pending = any(member.pending and not member.staged for member in deployment.members)
     return deployment.state == Deployment.RUNNING and not is_pending
 
 

@@ -87,7 +87,9 @@ def _events(deployment: Deployment, *, is_daily: bool) -> Iterator[_Event]:
     elif deployment.action == Deployment.ROLLBACK:
         yield from _rollback_events(deployment, deployment.members)
     elif deployment.action not in (Deployment.RESTART, Deployment.SERVICE_CHANGE):
-        for member in deployment.members:
+        for member in sorted(deployment.members, key=lambda item: item.step):
+            if member.builds:
+                yield _Event(f"Building the release of {member.name}", is_change=True)
             if not member.pending and (member.change or not is_daily):
                 event = _member_event(deployment, member)
                 brief = event.line.removesuffix(f" (id: {member.service_id})")
@@ -111,6 +113,9 @@ def _final_events(deployment: Deployment) -> Iterator[_Event]:
 
 
 def _member_event(deployment: Deployment, member: Deployment.Member) -> _Event:
+    if deployment.action == Deployment.DEPLOY and member.change == Deployment.REMOVE:
+        verb = "Removing" if deployment.state == Deployment.SUCCEEDED else "Retiring"
+        return _Event(f"{verb} service {member.name}", is_change=True)
     if member.change or deployment.action == Deployment.DEPLOY:
         return _Event(_describe_change(member), is_change=True, service=member.name)
     if member.remark:

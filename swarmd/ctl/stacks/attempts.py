@@ -1,4 +1,4 @@
-"""Remember that `stack deploy` failed before it started, so that a rollback undoes nothing.
+"""Remember that a deployment or update failed before it started, so that a rollback undoes nothing.
 
 The manager records it if it can be reached. A local file covers the other cases: an invalid command
 line, a lost connection, a refusal and a client that is killed. The file contains the deployment's
@@ -9,13 +9,15 @@ import contextlib
 import functools
 import hashlib
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine
 from pathlib import Path
 from typing import Any, Final
 
 import click
 from grpc import aio
 
+from swarmd import api
+from swarmd.api import services
 from swarmd.api.protos.deployments_pb2 import RejectDeploymentRequest
 from swarmd.api.protos.revisions_pb2 import ListStackRevisionsRequest
 from swarmd.ctl.client.connection import Control
@@ -23,6 +25,8 @@ from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.remote.ssh import runtime_directory
 from swarmd.ctl.settings import Settings
 from swarmd.errors import SwarmError
+from swarmd.rules import labels
+from swarmd.rules.releases import canaries
 
 Command = Callable[..., Coroutine[Any, Any, int]]
 _MAX_AGE_SECONDS: Final = 3600.0
@@ -42,7 +46,7 @@ class DeployCommand(SwarmCommand):
             raise
 
     def invoke(self, ctx: click.Context) -> Any:
-        if not ctx.params["dry_run"]:
+        if ctx.params.get("dry_run") is False:  # `service update` resolves its name first.
             remember(ctx.find_object(Settings), ctx.params["name"])
         return super().invoke(ctx)
 
@@ -73,17 +77,39 @@ async def reject(control: Control, stack: str) -> None:
         forget(control.settings, stack)
 
 
+@contextlib.asynccontextmanager
+async def updating(control: Control, service: api.Service) -> AsyncIterator[None]:
+    """Remember an error in the block for the rollbacks of the service and of its stack."""
+    name = service.spec.annotations.name
+    remember(control.settings, name, str(service.spec_version.index))
+    try:
+        yield
+    except Exception:
+        if stack := service.spec.annotations.labels.get(labels.STACK):
+            await reject(control, stack)
+        raise
+    forget(control.settings, name)
+
+
+def was_refused(settings: Settings, service: api.Service) -> bool:
+    """Return whether this user's last update of the service has changed nothing."""
+    has_failed = services.update_paused(service) or canaries.is_active(service)
+    text = None if has_failed else _read(settings, service.spec.annotations.name)
+    return text in ("", str(service.spec_version.index))
+
+
+def _read(settings: Settings, name: str) -> str | None:
+    with contextlib.suppress(OSError, SwarmError):
+        path = _path(settings, name)
+        if time.time() - path.stat().st_mtime < _MAX_AGE_SECONDS:
+            return path.read_text(errors="replace")
+    return None
+
+
 async def is_unreported(control: Control, stack: str) -> bool:
     """Return whether a recent attempt by this user has neither a known outcome nor a revision."""
-    try:
-        path = _path(control.settings, stack)
-        if time.time() - path.stat().st_mtime >= _MAX_AGE_SECONDS:
-            return False
-        deployment_id = path.read_text(errors="replace")
-    except (OSError, SwarmError):
-        return False
-    if not deployment_id:
-        return True
+    if not (deployment_id := _read(control.settings, stack)):
+        return deployment_id is not None
     request = ListStackRevisionsRequest(name=stack)
     history = await control.releases.ListStackRevisions(request)
     return all(revision.note.origin.client != deployment_id for revision in history.revisions)

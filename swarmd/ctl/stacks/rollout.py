@@ -61,6 +61,7 @@ async def run(
         request.specs.extend(specs.values())
         await _print_deploy_warnings(control, desired, members)
 
+    request.queued = True
     status = await run_deployment(control, request, options, add_specs)
     if not (status or options.detach):
         if not options.quiet:

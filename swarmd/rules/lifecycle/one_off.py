@@ -31,6 +31,11 @@ def is_one_off(task: api.Task) -> bool:
     return not task.service_id and labels.ONE_OFF in task.annotations.labels
 
 
+def is_build(task: api.Task) -> bool:
+    """Return whether a node only prepares the task, which builds a release for a deployment."""
+    return is_one_off(task) and task.desired_state == api.TaskState.READY
+
+
 def build(service: api.Service) -> api.Task:
     """Build a one-off task, without an ID or a status."""
     spec = stopping.started(service.spec)

@@ -33,6 +33,13 @@ def current_members(deployment: Deployment) -> Sequence[Deployment.Member]:
     return deployment.rollback_members if is_rollback else deployment.members
 
 
+def has_unstored_specs(deployment: Deployment) -> bool:
+    """Return whether the deployment has specs that only the receiving manager's memory holds."""
+    is_running = deployment.state == Deployment.RUNNING and not deployment.cause
+    members = reversed(deployment.members)
+    return is_running and any(member.pending and not member.staged for member in members)
+
+
 def stack_lock(name: str) -> str:
     return f"stack {name}"
 
@@ -50,7 +57,11 @@ def command(deployment: Deployment) -> str:
 
 def title(deployment: Deployment) -> str:
     """Return a phrase such as "rollback of shop"."""
-    return f"{_ACTIONS.get(deployment.action, ('', 'deployment'))[1]} of {deployment.subject}"
+    return f"{noun(deployment)} of {deployment.subject}"
+
+
+def noun(deployment: Deployment) -> str:
+    return _ACTIONS.get(deployment.action, ("", "deployment"))[1]
 
 
 def state_name(deployment: Deployment) -> str:

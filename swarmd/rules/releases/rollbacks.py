@@ -26,8 +26,6 @@ class Target:
     """The revision, or 0 if there is no history."""
     is_previous: bool = True
     """Whether it is the previous spec, which Docker's rollback restores with its replica count."""
-    nothing_to_undo: str = ""
-    """The explanation, if a failed release has already been rolled back."""
 
     @property
     def name(self) -> str:
@@ -45,11 +43,13 @@ def choose(
     as_restored: Callable[[Revision], Revision],
     *,
     is_deployed: bool,
+    is_unreached: bool = False,
 ) -> Target:
     """Return the newest revision that has not failed, and whose restoration changes something.
 
     A canary returns to the release of the other replicas, and a paused rollback keeps its target.
-    `as_restored` applies the secrets that a restoration keeps.
+    `as_restored` applies the secrets that a restoration keeps. A service `is_unreached` if the last
+    attempt to change it has failed first, or is still to reach it.
     """
     name, has_previous = service.spec.annotations.name, service.HasField("previous_spec")
     previous = _previous_revision(service, history)
@@ -68,17 +68,17 @@ def choose(
     others = [item for item in restored if not revisions.is_same(item.spec, service.spec)]
     is_at_last_good = bool(good) and not (others and others[-1].number == good[-1].number)
     if is_at_last_good and history[-1].note.cause in _ROLLBACKS:
-        text = (
+        raise FailedPreconditionError(
             f"{name} has already been rolled back, so it stays at revision {history[-1].number};"
             f" to go further back, {_advice(name, *(item.number for item in others[-1:]))}"
         )
-        return Target(service.spec, good[-1].number, nothing_to_undo=text)
+    if is_unreached:
+        raise nothing_to_undo(name, *(item.number for item in others[-1:]))
     is_rotated = is_at_last_good and not revisions.is_same(good[-1].spec, service.spec)
     if is_rotated and (is_deployed or not others):  # It would undo an earlier release, or nothing.
-        further = f", or {_advice(name, others[-1].number)}" if others else ""
         raise FailedPreconditionError(
             f"the last change of {name} only replaced a secret, which a rollback keeps: set the"
-            f" secret's old value again{further}"
+            " secret's old value again"
         )
     if not others:
         raise FailedPreconditionError(
@@ -87,6 +87,13 @@ def choose(
     target = others[-1]
     is_previous = target == previous
     return Target(service.previous_spec if is_previous else target.spec, target.number, is_previous)
+
+
+def nothing_to_undo(name: str, number: object = "REVISION") -> FailedPreconditionError:
+    return FailedPreconditionError(
+        f"the last attempt to update {name} has not changed it, so there is nothing to undo; to go"
+        f" further back, {_advice(name, number)}"
+    )
 
 
 def check_previous(service: api.Service, history: Sequence[Revision]) -> None:

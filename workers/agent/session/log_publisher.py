@@ -22,6 +22,7 @@ from swarmd.common.concurrency import first_of, run_in_task, wait_any
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError, UnavailableError, UnimplementedError
 from swarmd.rpc.errors import from_rpc_error
+from swarmd.rules.lifecycle import one_off
 from workers.agent.executors.errors import GoneError, RejectedError
 from workers.agent.session.session import first_error
 from workers.agent.task_logs.merge import Messages, Source, merge
@@ -271,7 +272,7 @@ class _Publication:
     def _matches(self, task: api.Task) -> bool:
         return (
             task.id in self._task_ids
-            or task.service_id in self._service_ids
+            or one_off.service_id(task) in self._service_ids
             or task.node_id in self._node_ids
         )
 

@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import shutil
 from collections.abc import Callable, Iterable
+from copy import deepcopy
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final, Self
@@ -20,6 +21,7 @@ from swarmd.common.clock import Clock
 from swarmd.common.concurrency import time_limit
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
+from swarmd.rules.lifecycle import one_off
 from swarmd.rules.runtime import task_logs
 from swarmd.rules.scheduling.engines import EngineKind, engine_of
 from swarmd.state.state_dir import PRIVATE_DIR
@@ -138,7 +140,7 @@ class LogArchive:
     async def find(self, task: api.Task) -> Entry | None:
         """Return a task's entry, after any archiving that is in progress."""
         async with self._lock:
-            return self._index.get(task.service_id, task.id)
+            return self._index.get(one_off.service_id(task), task.id)
 
     def path(self, entry: Entry) -> Path:
         return archive_files.entry_path(self._root, entry)
@@ -146,6 +148,9 @@ class LogArchive:
     async def retain(self, task: api.Task, controller: Controller, directory: Path) -> None:
         """Archive the logs of an exited task that is about to be removed. This is idempotent."""
         await self._loaded.wait()
+        if one_off.is_build(task):  # Its output belongs to the service's log.
+            task = deepcopy(task)
+            task.service_id = one_off.service_id(task)
         policy = self._index.policy_for(task)
         service = self._index.services.get(task.service_id)
         if service and service.policy != policy:  # This may be the service's last task here.

@@ -45,7 +45,7 @@ def check_conflicts(tx: ReadTx, spec: api.EndpointSpec, own_id: str = "") -> Non
             " instead, or run `swarmctl proxy disable`"
         )
     for service in tx.services.find():
-        if service.id == own_id:
+        if service.id == own_id or not service.spec.endpoint.ports:  # The allocator frees the rest.
             continue
         for port in (*service.spec.endpoint.ports, *service.endpoint.ports):
             if port.publish_mode == _HOST and _key(port) in ingress:

@@ -4,7 +4,6 @@ The preview therefore passes or fails exactly the checks that the deployment doe
 """
 
 from random import Random
-from typing import NoReturn
 
 from swarmd import api
 from swarmd.api import services, tasks
@@ -20,10 +19,6 @@ from workers.manager.control import domain_checks, env_formats, service_writes
 from workers.manager.control.service_checks import check_service_spec
 
 
-class _Abandon(Exception):  # noqa: N818 - not an error
-    """Raised to roll back the transaction."""
-
-
 async def find_outdated_tasks(
     store: Store, request: GetPreviewRequest, note: RevisionNote, rng: Random
 ) -> GetPreviewResponse:
@@ -31,26 +26,24 @@ async def find_outdated_tasks(
     outdated: dict[str, str] = {}
     response = GetPreviewResponse()
 
-    def try_changes(tx: WriteTx) -> NoReturn:
-        service_writes.restore_defaults(tx, *request.specs)
-        _check_data(tx, request, note.origin).report(response)
-        for service_id in request.removed_service_ids:
-            tx.services.delete(service_id)
-        for spec in request.specs:
-            _select_env_formats(tx, spec, response)
-            try:
-                outdated.update(_try_spec(tx, spec, note, rng))
-            except SwarmError as error:
-                raise InvalidArgumentError(f"service {spec.annotations.name}: {error}") from error
-        raise _Abandon
+    def try_changes(tx: WriteTx) -> None:
+        with tx.trial():
+            service_writes.restore_defaults(tx, *request.specs)
+            _check_data(tx, request, note.origin).report(response)
+            for service_id in request.removed_service_ids:
+                tx.services.delete(service_id)
+            for spec in request.specs:
+                _select_env_formats(tx, spec, response)
+                try:
+                    outdated.update(_try_spec(tx, spec, note, rng))
+                except SwarmError as error:
+                    name = spec.annotations.name
+                    raise InvalidArgumentError(f"service {name}: {error}") from error
 
-    try:
-        await store.update(try_changes)
-    except _Abandon:
-        notices = {task_id: notice for task_id, notice in outdated.items() if notice}
-        response.outdated_task_ids.extend(outdated)
-        response.data_notices.update(notices)
-        return response
+    await store.update(try_changes)
+    response.outdated_task_ids.extend(outdated)
+    response.data_notices.update({key: notice for key, notice in outdated.items() if notice})
+    return response
 
 
 def _check_data(tx: WriteTx, request: GetPreviewRequest, origin: api.Service.Origin) -> DataChanges:

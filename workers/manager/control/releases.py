@@ -12,7 +12,7 @@ from swarmd.common import ids
 from swarmd.common.clock import Clock
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.rules.releases import deployments, rollbacks
-from swarmd.store import Store, WriteTx
+from swarmd.store import ReadTx, Store, WriteTx
 from workers.manager.common.history import (
     retention,
     secret_rotation,
@@ -49,7 +49,12 @@ class ReleasesApi(ReleasesServicer):
         is_deployed = operation is not None and operation.action == Deployment.DEPLOY
         try:
             target = rollbacks.choose(
-                service, history, lambda item: restored[item.number], is_deployed=is_deployed
+                service,
+                history,
+                lambda item: restored[item.number],
+                is_deployed=is_deployed,
+                is_unreached=not response.revisions[-1].failed
+                and _is_unreached(tx, service, history[-1]),
             )
         except FailedPreconditionError as error:
             response.rollback.refusal = str(error)
@@ -143,6 +148,19 @@ class ReleasesApi(ReleasesServicer):
 
     def _note(self, cause: RevisionNote.Cause.ValueType, context: Context) -> RevisionNote:
         return service_writes.new_note(self._store.view(), cause, context, self._clock.now())
+
+
+def _is_unreached(tx: ReadTx, service: api.Service, current: messages.Revision) -> bool:
+    """Return whether a running or failed deployment of the service's stack has not changed it."""
+    stack = stack_history.stack_of(service.spec)
+    for item in filter(deployments.is_active, tx.deployments.find()):
+        if (item.action, item.subject) == (Deployment.DEPLOY, stack):
+            return current.note.origin.client != item.id
+    history = stack_history.read(tx, stack).revisions if stack else []
+    working = stack_history.last_working(history)
+    member = messages.StackRevision.Member(service_id=service.id, revision=current.number)
+    is_working = working is not None and member in working.members.values()
+    return is_working and history[-1].after_failure
 
 
 def _non_empty(problems: dict[int, str]) -> dict[int, str]:

@@ -18,6 +18,7 @@ from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import dependencies, stopping
 from swarmd.rules.releases import revisions
 from swarmd.rules.replicas.releases import has_release
+from swarmd.rules.runtime import replica_data
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.history import (
     deleted_uploads,
@@ -42,6 +43,12 @@ def find_problem(tx: ReadTx, revision: Revision | None) -> str:
         return "the spec of one of its services was not recorded"
     if deleted_uploads.affects(tx, revision):
         return "its upload was deleted to free disk space"
+    for record in filter(None, map(tx.data.get, replica_data.directories_of(revision.spec))):
+        if name := data_records.new_name(tx, record):
+            return (
+                f"the data of {record.id} was renamed, and `swarmctl data rename {name}"
+                f" {record.id}` hands it back"
+            )
     task = revision.spec.task
     secrets, configs = task.container.secrets, task.container.configs
     missing = [
@@ -112,6 +119,13 @@ def get_revision(history: StackHistory, number: int) -> StackRevision:
     return known[number]
 
 
+def check_revision(tx: ReadTx, history: StackHistory, number: int) -> None:
+    """Raise SwarmError if a stack cannot return to the revision."""
+    secrets = secret_rotation.of_stack(tx, history)
+    problem = find_stack_problem(tx, get_revision(history, number), secrets)
+    _check_restorable(f"stack {history.name}", number, problem)
+
+
 def restore_stack(
     tx: WriteTx,
     history: StackHistory,
@@ -125,10 +139,10 @@ def restore_stack(
 
     Services keep their replica counts and stay stopped, unless the target states otherwise.
     """
+    check_revision(tx, history, target.revision)
     revision = get_revision(history, target.revision)
     subject, number = f"stack {history.name}", revision.number
     secrets = secret_rotation.of_stack(tx, history)
-    _check_restorable(subject, number, find_stack_problem(tx, revision, secrets))
     note.restored = number
     members = {
         key: member

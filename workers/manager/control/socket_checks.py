@@ -33,7 +33,8 @@ def check_conflicts(tx: ReadTx, spec: api.ServiceSpec, old: api.ServiceSpec | No
     published = _mesh_ports(spec.endpoint) - _mesh_ports(old.endpoint)
     for other in tx.services.find() if sockets or published else ():
         name = other.spec.annotations.name
-        used = sockets & _mesh_ports(other.endpoint, other.spec.endpoint)
+        endpoints = (other.endpoint, other.spec.endpoint) if other.spec.endpoint.ports else ()
+        used = sockets & _mesh_ports(*endpoints)
         if (used := used | published & _socket_ports(other.spec)) and name != spec.annotations.name:
             raise InvalidArgumentError(
                 f"port '{min(used)}' is already in use by service '{name}' ({other.id}): a socket"

@@ -45,24 +45,21 @@ def choose(tx: ReadTx, history: StackHistory) -> int:
             break
         skipped = item
     if skipped:
-        _refuse_after_deployed_secret(tx, history, skipped, target)
+        _refuse_after_deployed_secret(tx, history, skipped)
     return (target or first).number
 
 
 def _refuse_after_deployed_secret(
-    tx: ReadTx, history: StackHistory, skipped: StackRevision, target: StackRevision | None
+    tx: ReadTx, history: StackHistory, skipped: StackRevision
 ) -> None:
     """Refuse to roll back a changed secret, which would undo an earlier deployment or nothing."""
     later = (item.note.origin.client for item in history.revisions if item.number > skipped.number)
     actions = {item.action for item in filter(None, map(tx.deployments.get, later))}
     if Deployment.DEPLOY in actions and _changes(tx, history, skipped, {}):
-        problem = (
+        raise FailedPreconditionError(
             f"the last deployment of {history.name} only changed a secret, which a rollback keeps:"
-            " restore the secret's old value and deploy again"
+            " restore the secret's file, and deploy again"
         )
-        if target:
-            problem += f", or add `--to {target.number}` to return to the release before this one"
-        raise FailedPreconditionError(problem)
 
 
 def after_failure(history: StackHistory, changed: Iterable[api.Service]) -> StackRevision | None:

@@ -4,8 +4,13 @@ A deployment changes service specs, and the orchestrators replace the tasks as f
 The stored Deployment is also the lock on its stack, so the lock ends exactly when it does.
 
     server.py           starts and cancels deployments
+    requests.py         orders the waiting deployments and rollbacks of a stack
+    phases.py           orders the changes of a deployment
+    build_tasks.py      builds its releases first
+    pruning.py          takes the services that it removes out of use
     plans.py            decides which services a new deployment changes
     rollbacks.py        does so for the rollback of a stack
+    restored_paths.py   refuses one whose files have been deleted
     operations.py       does so for a stop, start or restart
     removals.py         does so for a removal
     service_changes.py  records the changes that a `service` command has made

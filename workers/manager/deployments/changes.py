@@ -1,21 +1,22 @@
 """The changes that a deployment makes to services."""
 
-from collections.abc import Collection, Iterator, Mapping, MutableSequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, MutableSequence
 from contextlib import contextmanager
+from itertools import islice
 from random import Random
 from typing import Final
 
 from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.api.protos.deployments_pb2 import Deployment
-from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory
+from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc.errors import from_status
 from swarmd.rules import labels
 from swarmd.rules.jobs import runs
 from swarmd.rules.jobs.schedules import Overlap
 from swarmd.rules.lifecycle import dependencies, manual_changes, stopping, switching, task_restarts
-from swarmd.rules.releases import canaries, revisions
+from swarmd.rules.releases import canaries, deployments, revisions
 from swarmd.rules.replicas.releases import has_release
 from swarmd.rules.replicas.state import WORKING
 from swarmd.rules.replicas.summary import Summary
@@ -34,7 +35,7 @@ from workers.manager.common.history import (
 from workers.manager.common.placement import exclusive, unfinished_updates
 from workers.manager.control import restore, service_writes
 from workers.manager.control.service_checks import check_service_spec
-from workers.manager.deployments import job_notices, replicas
+from workers.manager.deployments import build_tasks, job_notices, pruning, replicas
 from workers.manager.orchestrators import manual_starts, start_order
 
 Member = Deployment.Member
@@ -69,36 +70,132 @@ def apply_pending(
     that has started since the first one.
     """
     pending = [item for item in deployment.members if item.pending and not awaits_run(tx, item)]
-    note, size = new_note(deployment, RevisionNote.UPDATE, now), 0
+    step = min((member.step for member in pending), default=0)
+    note = new_note(deployment, RevisionNote.UPDATE, now)
     note.restored = deployment.restored  # The retries of a rollback adopt no other build.
+    build_tasks.delete(tx, deployment)
     with recording.batch(tx):
-        for member in pending[:_MAX_BATCH_SERVICES]:
+        for member in _batch(tx, (item for item in pending if item.step == step), specs):
             service, spec = tx.services.get(member.service_id), specs.get(member.name)
-            had_changes = size > 0
-            size += max(
-                (item.ByteSize() for item in (service, spec) if item is not None), default=0
-            )
-            if member.step != pending[0].step or (had_changes and size > _MAX_BATCH_BYTES):
-                return
             with _naming_errors(member):
                 if is_late and member.change and service and is_running_migration(tx, service):
                     raise FailedPreconditionError("it is running: try again when it has finished")
-                if service and spec and is_needed_again(tx, service, specs):
+                if service and spec and member.is_migration and is_needed_again(tx, service, spec):
                     _forget_schedule(tx, service.id)
+                if member.staged and spec:
+                    tx.revisions.delete(_staged_id(deployment, member))
+                    spec = _with_manual_changes(member, spec, service)
                 _apply(tx, member, spec, note, rng)
             if changed := tx.services.get(member.service_id):
                 deployment.warnings.extend(job_notices.describe_runs(service, changed))
                 if member.change == Deployment.RESTART_SERVICE:
                     deployment.warnings.extend(job_notices.describe_schedule(service, changed))
+    _note_next_step(deployment)
 
 
-def is_needed_again(tx: ReadTx, service: api.Service, specs: Mapping[str, api.ServiceSpec]) -> bool:
-    """Return whether others wait for a job that has lost its schedule, and has not succeeded."""
-    spec = specs[service.spec.annotations.name]
+def _batch(
+    tx: ReadTx, members: Iterable[Member], specs: Mapping[str, api.ServiceSpec]
+) -> Iterator[Member]:
+    """Yield the first members, for as long as their changes fit into a transaction."""
+    size = 0
+    for index, member in enumerate(islice(members, _MAX_BATCH_SERVICES)):
+        written = tx.services.get(member.service_id), specs.get(member.name)
+        size += max((item.ByteSize() for item in written if item is not None), default=0)
+        if index and size > _MAX_BATCH_BYTES:
+            return
+        yield member
+
+
+def _note_next_step(deployment: Deployment) -> None:
+    staged = (member for member in deployment.members if member.pending and member.staged)
+    deployment.next_step = min((member.step for member in staged), default=0)
+
+
+def stage(
+    tx: WriteTx,
+    deployment: Deployment,
+    specs: Mapping[str, api.ServiceSpec],
+    builds: Mapping[str, list[api.Task]],
+    *,
+    now: float,
+    rng: Random,
+) -> None:
+    """Store the next specs, so that any leader can apply them, and start their builds."""
+    unstaged = (item for item in deployment.members if item.pending and not item.staged)
+    for member in _batch(tx, unstaged, specs):
+        key, member.staged = _staged_id(deployment, member), True
+        tx.revisions.create(Revision(id=key, service_id=deployment.id, spec=specs[member.name]))
+        build_tasks.start(tx, member, builds.get(member.name, ()), now, rng)
+    _note_next_step(deployment)
+
+
+def _staged_id(deployment: Deployment, member: Member) -> str:
+    return f"{deployment.id}-{member.name}"
+
+
+def staged_specs(tx: WriteTx, deployment: Deployment) -> dict[str, api.ServiceSpec]:
+    """Return copies of the specs that wait for their steps. An older leader deletes them."""
+    stored = tx.revisions.find(by.service(deployment.id))
+    specs = {item.spec.annotations.name: tx.revisions.copy(item.id).spec for item in stored}
+    for member in deployment.members:
+        if member.pending and member.staged and member.name not in specs:
+            raise FailedPreconditionError(f"the spec of {member.name} was lost: deploy again")
+    return specs
+
+
+def _with_manual_changes(
+    member: Member, spec: api.ServiceSpec, service: api.Service | None
+) -> api.ServiceSpec:
+    """Keep what an operator has scaled, stopped or restarted since the spec was staged."""
+    if service is None or service.spec_version.index == member.spec_version:
+        return spec
+    if member.HasField("declared") and not lacks_scale(member, service):
+        spec = revisions.with_scale_of(spec, service.spec)
+    spec.task.force_update = max(spec.task.force_update, service.spec.task.force_update)
+    return spec
+
+
+def _retire(
+    tx: WriteTx, service: api.Service, spec: api.ServiceSpec, note: RevisionNote
+) -> api.Service:
+    """Give a pruned service its last spec. A rollback or the next deployment undoes the stop."""
+    if spec == service.spec:
+        return service
+    retired = service_writes.set_spec(tx, service, spec, note, is_deployment=True)
+    if stopping.is_stopped(spec) and not stopping.is_stopped(service.spec):
+        return hold(tx, service.id)
+    return retired
+
+
+def hold(tx: WriteTx, service_id: str) -> api.Service:
+    """Record that a deployment has stopped the service, and not an operator."""
+    service = tx.services.copy(service_id)
+    service.deployed_scale.stopped = service.deployed_scale.held = True
+    return tx.services.update(service)
+
+
+def delete_pruned(tx: WriteTx, deployment: Deployment, now: float) -> bool:
+    """Delete the next of the services that are out of use, and return whether none is left."""
+    cause = RevisionNote.STACK_ROLLBACK if deployment.restored else RevisionNote.UPDATE
+    note = new_note(deployment, cause, now)
+    note.restored = deployment.restored
+    pruned = [
+        member
+        for member in deployments.current_members(deployment)
+        if member.change == Deployment.REMOVE and tx.services.get(member.service_id)
+    ]
+    deleted = list(_batch(tx, pruned, {}))
+    with recording.batch(tx):
+        for member in deleted:
+            record_removal(tx, service_writes.get_service(tx, member.service_id), note)
+    return len(deleted) == len(pruned)
+
+
+def is_needed_again(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> bool:
+    """Return whether a job that others wait for loses its schedule, and has not succeeded."""
     if not runs.is_scheduled(service) or labels.CRON in spec.annotations.labels:
         return False
-    awaited = dependencies.awaited(api.Service(spec=item) for item in specs.values())
-    return spec.annotations.name in awaited and not any(
+    return not any(
         task.status.state == api.TaskState.COMPLETE and has_release(task, spec)
         for task in job_runs.list_tasks(tx, service)
     )
@@ -147,6 +244,8 @@ def _apply(
         observe(tx, member, service_writes.recreate(tx, spec, created, rng, scale))
     elif service is None:
         return  # another client removed it, which tracking reports
+    elif member.change == Deployment.REMOVE and spec:
+        observe(tx, member, _retire(tx, service, spec, note))
     elif member.change == Deployment.REMOVE:
         record_removal(tx, service, note)
     elif member.HasField("replica"):
@@ -310,8 +409,18 @@ def restore_stack(
     """Restore a revision, and return the services that changed, have failed or still roll back."""
     now, before = times.seconds(note.time), by_name(tx, history.name)
     declared = stack_history.declared_replicas(history, target.revision)
+    kept = restore.get_revision(history, target.revision).members
+    finishing = {
+        name: service
+        for name, service in before.items()
+        if name not in kept and runs.is_scheduled(service) and runs.active(service)
+    }
     with recording.batch(tx):
-        result = restore.restore_stack(tx, history, target, note, rng, skipped=skipped)
+        result = restore.restore_stack(
+            tx, history, target, note, rng, skipped={*skipped, *finishing}
+        )
+        for service in finishing.values():
+            _retire(tx, service, pruning.retired_spec(tx, service, ()), note)
         for name, service in sorted(by_name(tx, history.name).items()):
             old, new = (
                 manual_changes.scale_of(item.spec) for item in (before.get(name, service), service)
@@ -331,7 +440,9 @@ def restore_stack(
         warnings.extend(job_notices.describe_schedule(before.get(name), service))
         member = Member(pending=name in skipped)
         observe(tx, member, service)
-        if service.id in result.created:
+        if name in finishing:
+            member.change = Deployment.REMOVE
+        elif service.id in result.created:
             member.change = Deployment.CREATE
         elif service.id in result.updated or member.pending:
             member.change = Deployment.RESTORE
@@ -351,9 +462,10 @@ def running_migrations(tx: ReadTx, stack: str) -> set[str]:
 
 
 def is_running_migration(tx: ReadTx, service: api.Service) -> bool:
-    return migrations.runs_once(tx, service) and any(
-        _is_started(tx, task) for task in tx.tasks.find(by.service(service.id))
-    )
+    own = [] if runs.is_scheduled(service) else tx.tasks.find(by.service(service.id))
+    # The label remains if the deployment has ended before it added the migration's dependents.
+    runs_once = migrations.runs_once(tx, service)
+    return any((runs_once or tasks.runs_once(task)) and _is_started(tx, task) for task in own)
 
 
 def _is_started(tx: ReadTx, task: api.Task) -> bool:

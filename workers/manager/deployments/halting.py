@@ -181,10 +181,8 @@ class Halt:
         except SwarmError as error:  # the deployment has to end in any case
             self._warn(service, f"may still start, because it cannot be stopped: {error}")
             return
-        held = tx.services.copy(service.id)
-        held.deployed_scale.stopped = held.deployed_scale.held = True
         self._warn(service, "had not started, and is stopped until the next deployment")
-        yield tx.services.update(held)
+        yield changes.hold(tx, service.id)
         for task in tx.tasks.find(by.service(service.id)):
             # It could start before the orchestrators react. A scheduled run may finish.
             if not runs.is_scheduled(service) and replacements.shut_down(tx, task.id):

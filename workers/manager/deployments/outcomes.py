@@ -14,12 +14,20 @@ from swarmd.store import WriteTx, by
 from workers.manager.common.history import (
     migrations,
     recording,
+    retention,
     secret_rotation,
     stack_history,
     verdict,
 )
 from workers.manager.control import restore
-from workers.manager.deployments import changes, halting, program_changes, statuses, tracking
+from workers.manager.deployments import (
+    build_tasks,
+    changes,
+    halting,
+    program_changes,
+    statuses,
+    tracking,
+)
 from workers.manager.orchestrators import start_order
 
 _MAX_WARNINGS: Final = 20
@@ -41,6 +49,8 @@ def apply(
             deployment.cause = deployment.cause or error
         _enter(tx, deployment, Deployment.FAILED if deployment.cause else Deployment.SUCCEEDED, now)
     elif isinstance(decision, tracking.Succeed):
+        if not changes.delete_pruned(tx, deployment, now):
+            return
         deployment.warnings.extend(decision.warnings[:_MAX_WARNINGS])
         if deployment.members and deployment.action not in deployments.OPERATIONS:
             for stack in deployments.stacks(deployment):
@@ -49,7 +59,7 @@ def apply(
     elif is_rollback:
         _restore_checkpoint(tx, deployment, now, rng)
     else:
-        changes.apply_pending(tx, deployment, {}, now, rng)
+        changes.apply_pending(tx, deployment, changes.staged_specs(tx, deployment), now, rng)
 
 
 def confirm(tx: WriteTx, stack: str, note: RevisionNote, now: float, seen: Collection[str]) -> None:
@@ -116,6 +126,9 @@ def abandon(
     tx: WriteTx, deployment: Deployment, decision: tracking.Decision, error: str, now: float
 ) -> None:
     """End a deployment because the changes that a decision needs were refused."""
+    if deployment.next_step and isinstance(decision, tracking.Continue) and not deployment.cause:
+        deployment.cause = error  # A staged spec was refused. The next check starts the rollback.
+        return
     _record_failure(tx, deployment, StackRevision.FAILED)
     if deployment.ending:
         deployment.warnings.append(f"its updates continue, because they cannot be paused: {error}")
@@ -134,7 +147,8 @@ def abandon(
 def _restore_checkpoint(tx: WriteTx, deployment: Deployment, now: float, rng: Random) -> None:
     """Restore the services, except for running migrations, which a second call restores."""
     earlier = Deployment(rollback_members=deployment.rollback_members).rollback_members
-    changed = {member.name for member in deployment.members if member.change and not earlier}
+    applied = (member for member in deployment.members if member.change and not member.pending)
+    changed = {member.name for member in applied if not earlier}
     history = restore.read_stack(tx, deployment.subject, now)
     target = restore.get_revision(history, deployment.checkpoint.revision)
     originals = restore.members_of(tx, target, {})  # The restoration may prune them.
@@ -222,7 +236,9 @@ def mark_attempt(tx: WriteTx, stack: str, *, failed: bool) -> None:
 def _enter(
     tx: WriteTx, deployment: Deployment, state: Deployment.State.ValueType, now: float
 ) -> None:
-    deployment.state = state
+    deployment.state, deployment.next_step = state, 0
+    build_tasks.delete(tx, deployment)
+    retention.prune(tx, deployment.id)  # the staged specs
     deployment.since.CopyFrom(times.timestamp(now))
     if deployment.action == Deployment.DEPLOY and state != Deployment.SUCCEEDED:
         mark_attempt(tx, deployment.subject, failed=True)

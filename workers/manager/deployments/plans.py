@@ -1,5 +1,6 @@
 """The transaction that begins a deployment."""
 
+import copy
 import hashlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
@@ -34,7 +35,7 @@ from workers.manager.common.history import (
     service_history,
     stack_history,
 )
-from workers.manager.common.placement import unfinished_updates
+from workers.manager.common.placement import exclusive, unfinished_updates
 from workers.manager.common.placement.data_changes import DataChanges
 from workers.manager.control import (
     domain_checks,
@@ -46,12 +47,16 @@ from workers.manager.control import (
     stack_targets,
 )
 from workers.manager.deployments import (
+    build_tasks,
     changes,
     excuses,
     operations,
     outcomes,
+    phases,
     program_changes,
+    pruning,
     removals,
+    requests,
     rotation_checks,
     service_changes,
 )
@@ -61,6 +66,8 @@ from workers.manager.orchestrators import manual_starts
 _RETAINED_PER_SUBJECT: Final = 10
 _RETAINED: Final = 200
 _UNLISTED_SECONDS: Final = 120.0  # lets the client of an operation reconnect and read its outcome
+_WAITING_SECONDS: Final = 7 * 86_400.0  # A killed client leaves its request in the queue.
+_MAX_SESSION_CHARS: Final = 64
 _RECENT_DIRECTORIES: Final = 10
 _MAX_PATH_CHARS: Final = 4096
 Operation = StartOperationRequest | AwaitChangesRequest | StartRemovalRequest
@@ -114,13 +121,20 @@ class Plan:
     deployment: Deployment = field(default_factory=Deployment)
     specs: dict[str, api.ServiceSpec] = field(default_factory=dict)
     differences: list[str] = field(default_factory=list)
+    builds: dict[str, list[api.Task]] = field(default_factory=dict)
+    has_phases: bool = False
 
-    def begin(self, origin: api.Service.Origin) -> None:
-        """Store the deployment with its first changes. Raise Blocked if it has to wait."""
-        tx, request = self.tx, self.request
-        self.deployment = deployment = Deployment(
+    def enqueue(self, origin: api.Service.Origin) -> Deployment:
+        """Store the deployment as its stack's waiting one."""
+        self._describe(origin)
+        self._delete_old()
+        return requests.enqueue(self.tx, self.deployment, self.request.revision, self.now, self.rng)
+
+    def _describe(self, origin: api.Service.Origin) -> None:
+        request = self.request
+        self.deployment = Deployment(
             id=request.id,
-            sequence=max((item.sequence for item in tx.deployments.find()), default=0) + 1,
+            sequence=max((item.sequence for item in self.tx.deployments.find()), default=0) + 1,
             action=request.action,
             subject=request.subject,
             origin=api.Service.Origin(
@@ -135,11 +149,19 @@ class Plan:
             timeout_seconds=request.timeout_seconds,
             detached=request.detached,
             commit=request.commit if request.HasField("commit") else None,
+            session=request.session[:_MAX_SESSION_CHARS],
         )
+
+    def begin(self, origin: api.Service.Origin) -> None:
+        """Store the deployment with its first changes. Raise Blocked if it has to wait."""
+        self._describe(origin)
+        tx, request, deployment = self.tx, self.request, self.deployment
+        if tx.deployments.get(request.id):
+            tx.deployments.delete(request.id)  # its place in the queue
         if isinstance(self.operation, AwaitChangesRequest):
             service_changes.plan(tx, self.operation, deployment, self.now)
         elif isinstance(self.operation, StartRemovalRequest):
-            removals.plan(tx, self.operation, deployment)
+            self._plan_removal(self.operation)
         elif self.operation and request.action == Deployment.SERVICE_CHANGE:
             self._plan_program_change(self.operation)
         elif kind := rotation_checks.KINDS.get(request.action):
@@ -148,15 +170,38 @@ class Plan:
             whole_stack = StartOperationRequest(action=request.action, stacks=[request.subject])
             self._plan_operation(self.operation or whole_stack)
         else:
-            self._lock([deployments.stack_lock(request.subject)])
             (self._plan_deploy if request.action == Deployment.DEPLOY else self._roll_back)()
+        if self.has_phases or self.builds:
+            self._check_changes()
+            changes.stage(tx, deployment, self.specs, self.builds, now=self.now, rng=self.rng)
         # A repeated removal first waits for the services that are still stopping.
-        if request.action != Deployment.REMOVAL or all(item.pending for item in deployment.members):
+        elif request.action != Deployment.REMOVAL or all(
+            item.pending for item in deployment.members
+        ):
             changes.apply_pending(tx, deployment, self.specs, self.now, self.rng)
         if request.directory and request.action == Deployment.DEPLOY:
             self._record_source()
         tx.deployments.create(deployment)
         self._delete_old()
+
+    def _check_changes(self) -> None:
+        """Raise the error of a change that would be refused, before any is made."""
+        trial, specs = copy.deepcopy(self.deployment), copy.deepcopy(self.specs)
+        with self.tx.trial():
+            while any(member.pending for member in trial.members):
+                changes.apply_pending(self.tx, trial, specs, self.now, self.rng)
+
+    def _plan_removal(self, request: StartRemovalRequest) -> None:
+        tx, author = self.tx, self.deployment.origin.author or "another client"
+        removals.plan(tx, request, self.deployment)
+        for service in filter(
+            None, (tx.services.get(m.service_id) for m in self.deployment.members)
+        ):
+            is_migration = exclusive.is_awaited(tx, service) or not services.is_job(service)
+            if is_migration and changes.is_running_migration(tx, service):
+                raise Blocked(StartDeploymentResponse(migration=name_of(service)))
+        for stack in request.stacks:
+            requests.replace_waiting(tx, stack, f"a removal by {author}", self.now)
 
     def _plan_operation(self, operation: StartOperationRequest) -> None:
         if operation.action != Deployment.RESTART:
@@ -207,6 +252,7 @@ class Plan:
 
     def _plan_deploy(self) -> None:
         tx, request, deployment = self.tx, self.request, self.deployment
+        self._lock([deployments.stack_lock(request.subject)])
         earlier = history_of(tx, deployment.locks[0])
         self._check_prepared(earlier)
         self.specs = {spec.annotations.name: spec for spec in request.specs}
@@ -235,9 +281,10 @@ class Plan:
             self._take_checkpoint(working, existing)
         if existing:
             outcomes.mark_attempt(tx, request.subject, failed=False)
-        if request.prune:  # this comes first, because it releases ports
-            for name in sorted(existing.keys() - self.specs.keys() - set(request.inactive)):
-                self._add(existing[name], Deployment.REMOVE)
+        obsolete = existing.keys() - self.specs.keys() - set(request.inactive)
+        pruned = sorted(obsolete) if request.prune else []
+        for name in pruned:
+            self._add(existing[name], Deployment.REMOVE)
         for spec in request.specs:
             name, declared = spec.annotations.name, manual_changes.scale_of(spec)
             if name in existing:
@@ -258,6 +305,12 @@ class Plan:
         )
         deployment.rollback_on_failure = request.rollback_on_failure
         self._protect(self._running_migrations())
+        members = {member.name: member for member in deployment.members}
+        self.has_phases = phases.assign(phases.Change(tx, members, self.specs, existing))
+        changed = (members[name] for name in self.specs if members[name].change)
+        self.builds = build_tasks.plan(tx, changed, self.specs, existing)
+        for name in pruned:
+            self.specs[name] = pruning.retired_spec(tx, existing[name], request.specs)
 
     def _check_prepared(self, earlier: Sequence[Deployment]) -> None:
         """Have the client prepare its specs again if a deployment or removal has outdated them."""
@@ -322,20 +375,27 @@ class Plan:
 
     def _needs_retry(self, service: api.Service) -> bool:
         """Return whether the service has to start again. Only a job that is needed does."""
-        if changes.is_needed_again(self.tx, service, self.specs):
+        if self._is_needed_again(service):
             return True
         if not changes.needs_retry(self.tx, service, self.now):
             return False
         if not services.is_job(service) or runs.follows_docker(service):
             return True
-        awaited = dependencies.awaited(api.Service(spec=spec) for spec in self.specs.values())
         run = runs.last(service) or runs.Run()
         has_failed_deployment = run.cause == run.DEPLOYMENT and run.outcome != run.INTERRUPTED
-        return has_failed_deployment or service.spec.annotations.name in awaited
+        return has_failed_deployment or self._is_awaited(service)
+
+    def _is_awaited(self, service: api.Service) -> bool:
+        dependents = (api.Service(spec=spec) for spec in self.specs.values())
+        return name_of(service) in dependencies.awaited(dependents)
+
+    def _is_needed_again(self, service: api.Service) -> bool:
+        spec = self.specs[name_of(service)]
+        return changes.is_needed_again(self.tx, service, spec) and self._is_awaited(service)
 
     def _report_lost_schedule(self, service: api.Service) -> None:
         name = service.spec.annotations.name
-        if not changes.is_needed_again(self.tx, service, self.specs):
+        if not self._is_needed_again(service):
             self.deployment.warnings.append(
                 f"{name} no longer has a schedule, and runs only with `swarmd restart {name}`; to"
                 " suspend a schedule, keep it and set `schedule_paused: true`"
@@ -372,10 +432,17 @@ class Plan:
         return [name for name, item in existing.items() if self.specs.get(name) != item.spec]
 
     def _roll_back(self) -> None:
-        migrations = self._running_migrations()
-        earlier = history_of(self.tx, self.deployment.locks[0])
-        rollback = Rollback(self.tx, self.deployment, self.now, self.rng)
-        self.specs = rollback.plan(self.request.revision, earlier)
+        tx, request, deployment = self.tx, self.request, self.deployment
+        if request.session and not (request.queued or request.revision):
+            requests.check_script(tx, deployment, self.now)
+        self._lock([deployments.stack_lock(request.subject)])
+        migrations, existing = self._running_migrations(), changes.by_name(tx, request.subject)
+        history = restore.read_stack(tx, request.subject, self.now)
+        has_canary = any(map(canaries.is_active, existing.values()))
+        if not (has_canary or stack_history.has_failed(history.revisions[-1])):
+            self._take_checkpoint(history.revisions[-1], existing)
+        rollback = Rollback(tx, deployment, self.now, self.rng)
+        self.specs = rollback.plan(history, request.revision, history_of(tx, deployment.locks[0]))
         self._protect(migrations)
 
     def _plan_rotation(self, kind: str) -> None:
@@ -435,16 +502,18 @@ class Plan:
         old = [
             item
             for item in self.tx.deployments.find()
-            if not (item.locks or deployments.is_active(item))
-            and (
-                abs(self.now - times.seconds(item.since)) > _UNLISTED_SECONDS
-                or item.sequence < self.deployment.sequence - _RETAINED
-            )
+            if not (item.locks or deployments.is_active(item)) and self._has_expired(item)
         ]
         if self.deployment.locks:
             old += (*same[: 1 - _RETAINED_PER_SUBJECT], *finished[: 1 - _RETAINED])
         for deployment_id in dict.fromkeys(item.id for item in old):
             self.tx.deployments.delete(deployment_id)
+
+    def _has_expired(self, unlisted: Deployment) -> bool:
+        age = abs(self.now - times.seconds(unlisted.since))
+        if unlisted.state == Deployment.WAITING:
+            return age > _WAITING_SECONDS
+        return age > _UNLISTED_SECONDS or unlisted.sequence < self.deployment.sequence - _RETAINED
 
 
 def _lock_of(service: api.Service) -> str:

@@ -8,6 +8,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
+from swarmd.errors import FailedPreconditionError
 from swarmd.rules.lifecycle import switching
 from swarmd.rules.releases import canaries, deployments, revisions
 from swarmd.store import WriteTx
@@ -28,10 +29,11 @@ class Rollback:
     now: float
     rng: Random
 
-    def plan(self, requested: int, earlier: Sequence[Deployment]) -> dict[str, api.ServiceSpec]:
+    def plan(
+        self, history: StackHistory, requested: int, earlier: Sequence[Deployment]
+    ) -> dict[str, api.ServiceSpec]:
         """Restore a revision, or choose one for 0. Return the specs that retry failed services."""
         tx, deployment = self.tx, self.deployment
-        history = restore.read_stack(tx, deployment.subject, self.now)
         # A failed deployment may have made no revision, so the one before it would be too old.
         failed = None if requested else _last_failed(history, earlier)
         current = history.revisions[-1]
@@ -44,14 +46,18 @@ class Rollback:
             deployment.restored = self._before_canaries(history, current.number)
             if not self._end_canaries():
                 kept = deployments.describe_kept(history.name, history.revisions)
-                deployment.warnings.append(kept)
+                raise FailedPreconditionError(kept)
         else:
             number = requested if failed is None else failed.checkpoint.revision
             number = self._before_canaries(history, number or stack_targets.choose(tx, history))
             self._restore(history, restore.get_revision(history, number), failed)
             self._end_canaries()
-        if not requested:  # if this rollback fails, the next one has the same target
-            deployment.checkpoint.revision = deployment.restored
+        deployment.rollback_on_failure = deployment.checkpoint.revision not in (
+            0,
+            deployment.restored,
+        )
+        if not (requested or deployment.rollback_on_failure):
+            deployment.checkpoint.revision = deployment.restored  # the target of the next attempt
         outcomes.mark_attempt(tx, deployment.subject, failed=follows_failure)
         return self._plan_members()
 
@@ -124,6 +130,8 @@ def _last_failed(history: StackHistory, earlier: Sequence[Deployment]) -> Deploy
     if not earlier or earlier[-1].state not in _UNSUCCESSFUL:
         return None
     last = earlier[-1]
+    if last.action == Deployment.ROLLBACK and last.state == Deployment.ROLLED_BACK:
+        return None  # It can be tried again.
     current = history.revisions[-1]
     has_recovered = (
         current.outcome == StackRevision.SUCCEEDED

@@ -13,6 +13,7 @@ from swarmd.common.clock import Clock
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import Status, SwarmError
 from swarmd.rules.display import unclean_stops
+from swarmd.rules.lifecycle import one_off
 from swarmd.rules.releases import deployments
 from swarmd.store import AnyChange, Select, Store, Updated, WriteTx
 from workers.manager.common.loop import MonotonicLoop
@@ -79,7 +80,7 @@ class DeploymentRunner(MonotonicLoop):
             for service_ids, collector in self._stops.values():
                 if changed.service_id in service_ids:
                     collector.add(changed, event.old)
-        service_id = changed.service_id if isinstance(changed, api.Task) else changed.id
+        service_id = one_off.service_id(changed) if isinstance(changed, api.Task) else changed.id
         for deployment_id, (service_ids, earliest) in list(self._watched.items()):
             if service_id in service_ids:
                 del self._watched[deployment_id]  # until that check
@@ -178,5 +179,4 @@ class DeploymentRunner(MonotonicLoop):
 
 
 def _is_storing(deployment: Deployment) -> bool:
-    is_deploying = deployment.action == Deployment.DEPLOY and not deployment.cause
-    return is_deploying and any(member.pending for member in reversed(deployment.members))
+    return deployment.action == Deployment.DEPLOY and deployments.has_unstored_specs(deployment)

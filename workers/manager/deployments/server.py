@@ -10,7 +10,6 @@ from itertools import islice
 from random import Random
 from typing import Final
 
-from swarmd import api
 from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.deployments_pb2_grpc import DeploymentsServicer
@@ -22,7 +21,15 @@ from swarmd.store import ReadTx, Select, Store, WatchOverflowError, WriteTx
 from workers.manager.common.write_retry import is_store_failure
 from workers.manager.control import domain_checks, service_writes
 from workers.manager.control.handlers import Context
-from workers.manager.deployments import changes, excuses, outcomes, plans, stopped_stacks, tracking
+from workers.manager.deployments import (
+    changes,
+    excuses,
+    outcomes,
+    plans,
+    restored_paths,
+    stopped_stacks,
+    tracking,
+)
 from workers.manager.deployments.statuses import Status, get_status
 from workers.manager.relays.node_calls.server import NodeCallRelay
 
@@ -38,8 +45,14 @@ class DeploymentsApi(DeploymentsServicer):
     """Handlers that read and update the store. DeploymentRunner reacts to their changes."""
 
     def __init__(
-        self, store: Store, clock: Clock, rng: Random, relay: NodeCallRelay | None = None
+        self,
+        store: Store,
+        clock: Clock,
+        rng: Random,
+        relay: NodeCallRelay | None = None,
+        stat: restored_paths.Stat | None = None,
     ) -> None:
+        self._stat = stat
         self._relay = relay
         self._store = store
         self._clock = clock
@@ -60,6 +73,21 @@ class DeploymentsApi(DeploymentsServicer):
         await stopped_stacks.prepare(self._store.view(), whole_stack, self._relay)
         # A large deployment takes several transactions, which must not depend on the client.
         return await asyncio.shield(self._start(request, context))
+
+    async def QueueDeployment(
+        self, request: messages.StartDeploymentRequest, context: Context
+    ) -> messages.StartDeploymentResponse:
+        _check_id(request)
+        if not request.subject or request.action not in (Deployment.DEPLOY, Deployment.ROLLBACK):
+            raise InvalidArgumentError("only the deployment or rollback of a stack can be queued")
+        origin = service_writes.get_origin(self._store.view(), context)
+
+        def enqueue(tx: WriteTx) -> Deployment:
+            if (known := tx.deployments.get(request.id)) is not None:
+                return known  # the client did not receive the first response
+            return plans.Plan(tx, request, self._clock.now(), self._rng).enqueue(origin)
+
+        return messages.StartDeploymentResponse(deployment=await self._store.update(enqueue))
 
     async def StartOperation(
         self, request: messages.StartOperationRequest, context: Context
@@ -99,21 +127,25 @@ class DeploymentsApi(DeploymentsServicer):
         context: Context,
         operation: plans.Operation | None = None,
     ) -> messages.StartDeploymentResponse:
-        if not _ID.fullmatch(request.id):
-            raise InvalidArgumentError("a deployment's ID must have 25 digits or lowercase letters")
+        _check_id(request)
         if not 0 <= request.timeout_seconds < math.inf:
             raise InvalidArgumentError("the timeout must be a number of seconds, or 0 for none")
         origin = service_writes.get_origin(self._store.view(), context)
 
         def begin(tx: WriteTx) -> plans.Plan:
             plan = plans.Plan(tx, request, self._clock.now(), self._rng, operation)
-            if (known := tx.deployments.get(request.id)) is not None:
-                plan.deployment = known  # the client did not receive the first response
-            else:
+            known = tx.deployments.get(request.id)
+            if known is None and request.queued:
+                raise FailedPreconditionError("the request has expired: run the command again")
+            if known is None or known.state == Deployment.WAITING:
                 plan.begin(origin)
+            else:  # It was replaced, or the client did not receive the first response.
+                plan.deployment = known
             return plan
 
         try:
+            if request.action == Deployment.ROLLBACK and self._stat:
+                await restored_paths.check(self._store, request.subject, begin, self._stat)
             plan = await self._store.update(begin)
         except plans.Blocked as blocked:
             return blocked.response
@@ -122,13 +154,19 @@ class DeploymentsApi(DeploymentsServicer):
                 with contextlib.suppress(SwarmError):  # the client needs the first error
                     await self._store.update(partial(self._reject, request.subject))
             raise
-        deployment, specs = plan.deployment, plan.specs
-        while specs and _has_unstored_specs(deployment):
-            try:
-                deployment = await self._store.update(partial(self._store_next, request.id, specs))
-            except SwarmError as error:
-                deployment = await self._store.update(partial(self._fail, request.id, str(error)))
+        deployment = await self._store_rest(plan)
         return messages.StartDeploymentResponse(deployment=deployment, differences=plan.differences)
+
+    async def _store_rest(self, plan: plans.Plan) -> Deployment:
+        deployment = plan.deployment
+        while plan.specs and deployments.has_unstored_specs(deployment):
+            try:
+                deployment = await self._store.update(partial(self._store_next, plan))
+            except SwarmError as error:
+                deployment = await self._store.update(
+                    partial(self._fail, deployment.id, str(error))
+                )
+        return deployment
 
     async def GetDeploymentCheck(
         self, request: messages.GetDeploymentCheckRequest, context: Context
@@ -151,18 +189,19 @@ class DeploymentsApi(DeploymentsServicer):
             plans.confirm_current(tx, stack, self._clock.now())
         outcomes.mark_attempt(tx, stack, failed=True)
 
-    def _store_next(
-        self, deployment_id: str, specs: dict[str, api.ServiceSpec], tx: WriteTx
-    ) -> Deployment:
-        deployment = tx.deployments.copy(deployment_id)
-        if not _has_unstored_specs(deployment):
+    def _store_next(self, plan: plans.Plan, tx: WriteTx) -> Deployment:
+        deployment, now = tx.deployments.copy(plan.deployment.id), self._clock.now()
+        if not deployments.has_unstored_specs(deployment):
             return deployment
-        changes.apply_pending(tx, deployment, specs, self._clock.now(), self._rng, is_late=True)
+        if deployment.next_step:
+            changes.stage(tx, deployment, plan.specs, plan.builds, now=now, rng=self._rng)
+        else:
+            changes.apply_pending(tx, deployment, plan.specs, now, self._rng, is_late=True)
         return tx.deployments.update(deployment)
 
     def _fail(self, deployment_id: str, cause: str, tx: WriteTx) -> Deployment:
         deployment = tx.deployments.copy(deployment_id)
-        if not _has_unstored_specs(deployment):
+        if not deployments.has_unstored_specs(deployment):
             return deployment
         deployment.cause = cause  # the runner ends it, or rolls it back
         return tx.deployments.update(deployment)
@@ -219,7 +258,7 @@ class DeploymentsApi(DeploymentsServicer):
 
         def fail_if_blocked(tx: WriteTx) -> Deployment:
             deployment, now = tx.deployments.copy(request.id), self._clock.now()
-            failure = tracking.find_block(tx, deployment, now, for_rollback=request.for_rollback)
+            failure = tracking.find_block(tx, deployment, now)
             if failure is None:
                 return deployment
             outcomes.fail(tx, deployment, failure, now, self._rng)
@@ -229,9 +268,9 @@ class DeploymentsApi(DeploymentsServicer):
         return messages.CancelDeploymentResponse(deployment=await self._store.update(change))
 
 
-def _has_unstored_specs(deployment: Deployment) -> bool:
-    is_running = deployment.state == Deployment.RUNNING and not deployment.cause
-    return is_running and any(member.pending for member in deployment.members)
+def _check_id(request: messages.StartDeploymentRequest) -> None:
+    if not _ID.fullmatch(request.id):
+        raise InvalidArgumentError("a deployment's ID must have 25 digits or lowercase letters")
 
 
 def _progress_interval(tx: ReadTx, deployment: Deployment) -> float:

@@ -7,6 +7,7 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.rules.releases import deployments
 from swarmd.rules.releases.verdicts import Verdict
 from swarmd.store import ReadTx, by
+from workers.manager.deployments import build_tasks
 from workers.manager.deployments.statuses import Status, get_status
 
 _RECHECK_SECONDS: Final = 1.0
@@ -33,12 +34,15 @@ class StatusCache:
         """Return the services that the deployment waits for, with their progress."""
         if (nodes := tx.nodes.find()) != self._nodes:
             self._nodes, self._entries = nodes, {}
-        result, self.evaluated = [], 0
+        result, self.evaluated, phase = [], 0, (deployment.since, deployment.next_step)
         for index, member in enumerate(deployments.current_members(deployment)):
             key, entry = member.service_id, self._entries.get(index)
-            current = tx.tasks.find(by.service(key)) if key else []
+            current = [
+                *(tx.tasks.find(by.service(key)) if key else ()),
+                *build_tasks.find(tx, member),
+            ]
             # Stored objects are immutable, so unchanged ones compare by identity.
-            inputs = deployment.since, member, tx.services.get(key), tx.breakers.get(key), current
+            inputs = phase, member, tx.services.get(key), tx.breakers.get(key), current
             if entry is None or monotonic >= entry.expires_at or entry.inputs != inputs:
                 status = get_status(tx, deployment, member, now)
                 entry = self._entries[index] = _Entry(inputs, monotonic + _lifetime(status), status)

@@ -27,9 +27,9 @@ from swarmd.rules.replicas.summary import Summary
 from swarmd.store import ReadTx, by
 from workers.manager.common import slots
 from workers.manager.common.facts import facts_of
-from workers.manager.common.history import builds
+from workers.manager.common.history import builds, migrations
 from workers.manager.common.placement import dirty, fit, outages
-from workers.manager.deployments import changes, replicas, stopped_stacks
+from workers.manager.deployments import build_tasks, changes, replicas, stopped_stacks
 from workers.manager.orchestrators import manual_starts, start_order
 
 _MAX_HOSTS: Final = 5
@@ -99,8 +99,18 @@ def get_status(
     service = tx.services.get(member.service_id)
     if deployment.action == Deployment.REMOVAL and not member.pending:
         return _evaluate_removal(tx, member, is_detached=deployment.detached)
-    if service is None or member.pending or member.change == Deployment.REMOVE:
-        return _evaluate_queued(service) if service and changes.awaits_run(tx, member) else None
+    if member.pending:
+        return _evaluate_pending(tx, member, service)
+    if service is None or 0 < deployment.next_step <= member.step:
+        return None
+    return _evaluate_applied(tx, deployment, member, service, now)
+
+
+def _evaluate_applied(
+    tx: ReadTx, deployment: Deployment, member: Deployment.Member, service: api.Service, now: float
+) -> Status | None:
+    if member.change == Deployment.REMOVE:
+        return _evaluate_pruned(tx, service)
     if deployment.action in (Deployment.START, Deployment.RESTART) and not member.change:
         return None
     is_started = deployment.action == Deployment.DEPLOY and not stopping.is_stopped(service.spec)
@@ -108,7 +118,34 @@ def get_status(
         return _evaluate_stop(tx, service, member)
     if member.HasField("replica"):
         return Status(service, replicas.evaluate(tx, member, service), headline="failed to start")
-    return _evaluate_change(tx, deployment, member, service, now)
+    status = _evaluate_change(tx, deployment, member, service, now)
+    seems_done = member.is_migration and status.progress.verdict is Verdict.CONVERGED
+    if seems_done and deployment.next_step and migrations.is_outstanding(tx, service):
+        progress = dataclasses.replace(_as_waiting(status.progress), converged=0, goal="complete")
+        status = dataclasses.replace(status, progress=progress)
+    return status
+
+
+def _evaluate_pending(
+    tx: ReadTx, member: Deployment.Member, service: api.Service | None
+) -> Status | None:
+    """Return what delays a change: the build of its release, or a run that it would end."""
+    if service and changes.awaits_run(tx, member):
+        return _await_run(service)
+    if own := build_tasks.find(tx, member):
+        task, progress = own[0], build_tasks.evaluate(tx, own)
+        spec = api.ServiceSpec(annotations=task.service_annotations, task=task.spec)
+        if progress.verdict is not Verdict.CONVERGED:
+            return Status(api.Service(id=task.id, spec=spec), progress, headline="the build failed")
+    is_running = member.staged and service and changes.is_running_migration(tx, service)
+    return _await_run(service) if service and member.change and is_running else None
+
+
+def _evaluate_pruned(tx: ReadTx, service: api.Service) -> Status:
+    if runs.is_scheduled(service) and runs.active(service):
+        return _await_run(service)
+    own = tx.tasks.find(by.service(service.id)) if stopping.is_off(service.spec) else ()
+    return _evaluate_exits(tx, service, own)
 
 
 def _evaluate_change(
@@ -215,31 +252,6 @@ def cannot_progress(tx: ReadTx, status: Status, ignored: Collection[str], now: f
                 if has_ended or cannot_progress(tx, state, [*ignored, name], now):
                     return True
     return False
-
-
-def only_fails(tx: ReadTx, service: api.Service, now: float, timeout: float) -> bool:
-    """Return whether every replica with the current spec fails, or one has long had no node."""
-    facts = facts_of(tx, service, now)
-    new = [
-        task
-        for task in facts.tasks
-        if not dirty.is_dirty(service, task, facts.nodes.get(task.node_id))
-    ]
-    tried = [
-        item
-        for item in Summary(dataclasses.replace(facts, tasks=new)).replicas
-        if item.state is not State.STOPPED
-    ]
-    absent = outages.absent_slots(tx, service)  # the update does not wait for these
-    if any(
-        item.state is State.PENDING
-        and item.slot.key not in absent
-        and now - tasks.since(item.task) >= timeout
-        for item in tried
-    ):
-        return True
-    failing = (State.FAILING, State.FAILED, State.UNHEALTHY)
-    return bool(tried) and all(item.state in failing for item in tried)
 
 
 def _evaluate(
@@ -369,7 +381,7 @@ def _evaluate_restart(
     return dataclasses.replace(status, progress=progress, headline="failed to restart")
 
 
-def _evaluate_queued(service: api.Service) -> Status:
+def _await_run(service: api.Service) -> Status:
     reason = f"its previous run is still active; `swarmd stop {name_of(service)}` ends it"
     return Status(service, Progress(Verdict.WAITING, 0, 1, reasons=(reason,), goal="complete"))
 

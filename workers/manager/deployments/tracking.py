@@ -21,7 +21,7 @@ from swarmd.rules.replicas import failures as task_failures
 from swarmd.rules.settings import options
 from swarmd.store import ReadTx
 from workers.manager.common.history import early_crashes, service_history
-from workers.manager.deployments import changes, excuses, removals, stopped_stacks
+from workers.manager.deployments import changes, excuses, phases, removals, stopped_stacks
 from workers.manager.deployments.status_cache import StatusCache
 from workers.manager.deployments.statuses import (
     Status,
@@ -29,7 +29,6 @@ from workers.manager.deployments.statuses import (
     has_crashed_since,
     has_stayed_up,
     hostname_of,
-    only_fails,
 )
 from workers.manager.orchestrators import start_order
 
@@ -111,39 +110,28 @@ def _find_change(tx: ReadTx, deployment: Deployment, member: Member) -> Fail | N
     return None
 
 
-def find_block(
-    tx: ReadTx, deployment: Deployment, now: float, *, for_rollback: bool
-) -> Fail | None:
-    """Return a failure if the deployment makes no progress, and has to give way to the next one.
+def find_block(tx: ReadTx, deployment: Deployment, now: float) -> Fail | None:
+    """Return a failure if nobody waits for the deployment, and it makes no progress.
 
-    Every deployment gives way to a rollback. One that nobody waits for also gives way to another
-    deployment, which usually corrects the cause.
+    It then gives way to the next one, which usually corrects the cause.
     """
     if deployment.state != Deployment.RUNNING or deployment.ending or not deployment.locks:
         return None
-    if for_rollback and changes.running_migrations(tx, deployment.subject):
+    is_unattended = deployment.detached and not deployment.rollback_on_failure
+    if not is_unattended or abs(now - times.seconds(deployment.since)) < _GIVE_WAY_SECONDS:
         return None
-    current = excuses.apply(tx, deployment, StatusCache().read(tx, deployment, now, 0))
     waiting = {
         member.name: status
-        for member, status in current
+        for member, status in excuses.apply(
+            tx, deployment, StatusCache().read(tx, deployment, now, 0)
+        )
         if status.progress.verdict is Verdict.WAITING
     }
-    is_unattended = deployment.detached and not deployment.rollback_on_failure
-    is_recent = abs(now - times.seconds(deployment.since)) < _GIVE_WAY_SECONDS
-    blocked = []
-    if is_unattended and not is_recent and _are_stuck(tx, waiting, {}):
-        blocked = [status for status in waiting.values() if status.has_error]
-    elif for_rollback:
-        blocked = [
-            status
-            for member, status in current
-            if status.progress.verdict is not Verdict.CONVERGED
-            and (not member.down or excuses.is_bystander(deployment, member))
-            and only_fails(tx, status.service, now, _GIVE_WAY_SECONDS)
-        ]
-    delay = f"no progress while {'a rollback' if for_rollback else 'another deployment'} waited"
-    return _failure([_describe_wait(tx, status, delay) for status in blocked]) if blocked else None
+    blocked = [status for status in waiting.values() if status.has_error]
+    if not (blocked and _are_stuck(tx, waiting, {})):
+        return None
+    delay = "no progress while another deployment waited"
+    return _failure([_describe_wait(tx, status, delay) for status in blocked])
 
 
 @dataclass(slots=True)
@@ -182,15 +170,16 @@ class Tracker:
             return _failure(
                 [item for status in failed.values() for item in _describe_failures(tx, status)]
             )
-        if waiting or (pending and not _has_steps(deployment)):
+        if waiting and (failed or not _may_continue(deployment, pending, waiting)):
             return (
                 _time_out(tx, deployment, waiting)
                 if is_late
                 else self._find_blocked(tx, waiting, now)
             )
-        if pending:
-            return Continue()
-        return Succeed([status.warning for status in statuses.values() if status.warning])
+        if pending and not (_has_steps(deployment) or _may_continue(deployment, pending, ())):
+            return _time_out(tx, deployment, waiting) if is_late else None
+        warnings = [status.warning for status in statuses.values() if status.warning]
+        return Continue() if pending else Succeed(warnings)
 
     def _find_blocked(self, tx: ReadTx, waiting: dict[str, Status], now: float) -> Fail | None:
         for name, status in waiting.items():
@@ -215,9 +204,10 @@ class Tracker:
         if deployment.cause:  # a spec was refused
             return Fail(deployment.cause)
         # Only the manager that received the specs can store them.
-        if self._age("", "pending", len(pending)) >= _UNSTORED_SECONDS:
+        unstored = [member.name for member in pending if not member.staged]
+        if unstored and self._age("", "pending", len(unstored)) >= _UNSTORED_SECONDS:
             return Fail(
-                f"the manager stopped before it had stored {pending[0].name}: run the command again"
+                f"the manager stopped before it had stored {unstored[0]}: run the command again"
             )
         return None
 
@@ -225,10 +215,15 @@ class Tracker:
         self, tx: ReadTx, deployment: Deployment, now: float
     ) -> tuple[dict[str, Status], dict[str, Status], dict[str, Status]]:
         """Return all services, those that have failed, and those that have yet to converge."""
-        statuses, failed, waiting = {}, {}, {}
+        statuses, failed, waiting = (dict[str, Status]() for _ in range(3))
         current = self.statuses.read(tx, deployment, now, self._monotonic)
         for member, status in excuses.apply(tx, deployment, current):
             statuses[member.name] = status
+            if member.pending and member.staged:  # Its own progress has yet to begin.
+                (failed if status.progress.verdict is Verdict.FAILED else waiting)[member.name] = (
+                    status
+                )
+                continue
             verdict = self._confirm(tx, deployment, member, status, now)
             if verdict is Verdict.CONVERGED and _is_on_trial(tx, deployment, member, status, now):
                 verdict = Verdict.WAITING
@@ -340,6 +335,14 @@ def _starts_despite(tx: ReadTx, pending: Sequence[Member], failed: Collection[st
     starts = (member for member in pending if member.change == Deployment.START_SERVICE)
     rest = [item for member in starts if (item := tx.services.get(member.service_id))]
     return bool(rest) and not any(start_order.needs_success(tx, item, failed) for item in rest)
+
+
+def _may_continue(
+    deployment: Deployment, pending: Sequence[Member], waiting: Collection[str]
+) -> bool:
+    """Return whether a deployment can apply the staged specs of its next step."""
+    is_held = any(phases.holds(item) for item in deployment.members if item.name in waiting)
+    return bool(deployment.next_step) and not is_held and all(item.staged for item in pending)
 
 
 def _has_steps(deployment: Deployment) -> bool:

@@ -9,10 +9,11 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.task_labels import TaskLabel
 from swarmd.errors import NotFoundError
 from swarmd.rules import defaults
-from swarmd.rules.lifecycle import breakers, dependencies, stopping, task_restarts
+from swarmd.rules.lifecycle import breakers, stopping, task_restarts
 from swarmd.rules.settings import options
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common import slots
+from workers.manager.common.placement import exclusive
 from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.orchestrators import exited_slots, last_runs
 
@@ -79,7 +80,7 @@ def stays_exited(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
         and tasks.uptime_seconds(task) >= min_uptime
         and not is_dirty(service, task, tx.nodes.get(task.node_id))
         and last_runs.is_last(tx, service, task)
-        and service.spec.annotations.name not in dependencies.awaited(tx.services.find())
+        and not exclusive.is_awaited(tx, service)
     )
 
 

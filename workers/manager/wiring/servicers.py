@@ -1,5 +1,6 @@
 """The manager's gRPC servicers, some of which also run as leader components."""
 
+import os
 from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
@@ -109,7 +110,7 @@ class Servicers:
             control,
             PagesServicer(control),
             ReleasesApi(store, clock, rng),
-            DeploymentsApi(store, clock, rng, relay),
+            DeploymentsApi(store, clock, rng, relay, os.stat),
             WatchServicer(store),
             CAServer(store, signer, rng, self.status.why_single_manager),
             self.dispatcher,

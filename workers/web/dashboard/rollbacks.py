@@ -31,8 +31,6 @@ async def _find_target(cluster: Cluster, service_id: str) -> tuple[api.Service, 
         target = await rollbacks.find_target(ReleasesStub(cluster.channel), service)
     except FailedPreconditionError as error:
         raise HttpError(409, str(error)) from error
-    if target.nothing_to_undo:
-        raise HttpError(409, target.nothing_to_undo)
     return service, target
 
 

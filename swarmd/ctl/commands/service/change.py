@@ -43,7 +43,7 @@ from swarmd.ctl.rollout.advice import check_constraints, check_listen_addresses
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.service_changes import Change, of_update
 from swarmd.ctl.rollout.urls import show_urls
-from swarmd.ctl.stacks import local_images
+from swarmd.ctl.stacks import attempts, local_images
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rpc import rollbacks
 from swarmd.rpc.updates import update_object
@@ -176,7 +176,7 @@ async def _has_mesh(control: Control) -> bool:
 
 
 @click.command(
-    cls=SwarmCommand,
+    cls=attempts.DeployCommand,
     examples="""
     swarmctl service update --image postgres:17 --update-delay 10s db
     swarmctl service update --env-add LEVEL=debug --constraint-rm node.role==worker web
@@ -212,7 +212,10 @@ async def update(
         target, changes = await roll_back_service(control, service)
         done = "Rolled back" if target else ""
     else:
-        changes = [of_update(service, await _update_if_changed(control, service, flags, canary))]
+        async with attempts.updating(control, service):
+            changes = [
+                of_update(service, await _update_if_changed(control, service, flags, canary))
+            ]
         done = "Updated" if changes[0].kind else ""
     click.echo(service.id)
     if stopping.is_stopped(service.spec) and flags["replicas"] is None:

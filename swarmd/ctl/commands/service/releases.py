@@ -22,11 +22,13 @@ from swarmd.ctl.output.render import format_age, warn_wrapped
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.service_changes import Change
+from swarmd.ctl.stacks import attempts
 from swarmd.ctl.views.rows import short_image
 from swarmd.rpc import rollbacks
 from swarmd.rpc.updates import send_update
 from swarmd.rules.display.words import counted
 from swarmd.rules.releases import revisions
+from swarmd.rules.releases.rollbacks import nothing_to_undo
 
 _service_argument: Final = click.argument(
     "service_name", metavar="SERVICE", shell_complete=complete_names("service")
@@ -86,16 +88,17 @@ async def roll_back_service(
 
 
 async def _begin_rollback(control: Control, service: api.Service, number: int | None) -> str:
+    name = service.spec.annotations.name
     if number is not None:
+        attempts.forget(control.settings, name)
         return f"revision {number}" if await _restore_revision(control, service, number) else ""
+    if attempts.was_refused(control.settings, service):
+        raise nothing_to_undo(name)
     target = await rollbacks.find_target(control.releases, service)
-    if target.nothing_to_undo:
-        warn_wrapped(target.nothing_to_undo)
-        return ""
     warnings = await rollbacks.roll_back(
         control.call, control.releases.RestoreService, service, target
     )
-    headline = f"Rolling back {service.spec.annotations.name} to {target.name}"
+    headline = f"Rolling back {name} to {target.name}"
     click.echo("\n".join([headline, *output.format_differences(target.changes(service))]), err=True)
     for warning in warnings:
         warn_wrapped(warning)

@@ -1,25 +1,20 @@
 """The `swarmctl stack history` and `rollback` commands."""
 
-from typing import Final
-
 import click
 
-from swarmd.api import times
 from swarmd.api.protos import revisions_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.deployments import list_deployments
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
-from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.formats import list_format_option
 from swarmd.ctl.output.history import show_history
-from swarmd.ctl.output.table import printable
+from swarmd.ctl.output.render import is_interactive
 from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options, deployment_options
 from swarmd.ctl.stacks import attempts
+from swarmd.errors import FailedPreconditionError
 from swarmd.rules.releases import deployments
-
-_SCRIPT_SECONDS: Final = 300.0
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl stack history shop")
@@ -75,40 +70,21 @@ async def rollback(control: Control, name: str, *, revision: int | None, options
 async def roll_back_stack(control: Control, name: str, revision: int, options: Options) -> int:
     """Restore a revision, or for 0 the last one that worked. Return the exit status."""
     request = StartDeploymentRequest(action=Deployment.ROLLBACK, subject=name, revision=revision)
-    follows_failure = not revision and await _follows_failure(control, name)
-
-    async def choose(request: StartDeploymentRequest) -> None:
-        if follows_failure:
-            request.revision = await _revision_to_keep(control, name)
-
+    request.queued = bool(revision) or is_interactive()  # This ends a running deployment.
     if revision:
         attempts.forget(control.settings, name)
-    return await run_deployment(control, request, options, choose)
+    elif await attempts.is_unreported(control, name):
+        await _refuse_unless_failed(control, name)
+    return await run_deployment(control, request, options)
 
 
-async def _follows_failure(control: Control, name: str) -> bool:
-    """Return whether a deployment has failed that will not be the last one that the leader saw."""
-    if await attempts.is_unreported(control, name):
-        return True
-    return _has_overtaken((await list_deployments(control, name))[-2:])
-
-
-def _has_overtaken(recent: list[Deployment]) -> bool:
-    """Return whether a deployment took the lock between a failure and its script's rollback."""
-    match recent:
-        case [failed, active] if failed.cause and deployments.is_active(active):
-            gap = times.seconds(active.meta.created_at) - times.seconds(failed.since)
-            return gap < _SCRIPT_SECONDS
-        case _:
-            return False
-
-
-async def _revision_to_keep(control: Control, name: str) -> int:
-    """Return the number of the current revision, or 0 if the leader knows of a failure."""
+async def _refuse_unless_failed(control: Control, name: str) -> None:
+    """Keep a working release, unless a deployment is about to replace it."""
     request = messages.ListStackRevisionsRequest(name=name)
     known = (await control.releases.ListStackRevisions(request)).revisions
-    outcomes = messages.StackRevision
-    if known[-1].after_failure or known[-1].outcome in (outcomes.FAILED, outcomes.INTERRUPTED):
-        return 0
-    warn(printable(deployments.describe_kept(name, known)))
-    return int(known[-1].number)
+    has_failed = known[-1].outcome in (
+        messages.StackRevision.FAILED,
+        messages.StackRevision.INTERRUPTED,
+    )
+    if not (has_failed or any(map(deployments.is_active, await list_deployments(control, name)))):
+        raise FailedPreconditionError(deployments.describe_kept(name, known))

@@ -16,7 +16,7 @@ from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import background, time_limit
-from swarmd.rules.lifecycle import node_loss, reloads
+from swarmd.rules.lifecycle import node_loss, one_off, reloads
 from swarmd.rules.replicas import traits
 from swarmd.rules.settings import options
 from swarmd.state.task_dirs import TaskDirs
@@ -225,8 +225,9 @@ class SupervisorController:
         return self._network.port_status()
 
     async def logs(self, options: api.LogSubscriptionOptions) -> AsyncIterator[api.LogMessage]:
+        task = self._task
         context = api.LogContext(
-            service_id=self._task.service_id, node_id=self._task.node_id, task_id=self._task.id
+            service_id=one_off.service_id(task), node_id=task.node_id, task_id=task.id
         )
         async for line in output.read(self._directory, options, self._clock, self._has_exited):
             yield api.LogMessage(

@@ -15,6 +15,7 @@ def essential_specs(tx: ReadTx) -> Iterator[api.ServiceSpec]:
         yield from _of_service(tx, service)
     for stack in tx.stack_histories.find():
         yield from _of_stack(tx, stack)
+    yield from (staged.spec for staged in tx.revisions.find() if not staged.number)
 
 
 def _of_service(tx: ReadTx, service: api.Service) -> Iterator[api.ServiceSpec]:

@@ -88,12 +88,12 @@ def runs_once(tx: ReadTx, service: api.Service) -> bool:
     """Return whether the service is a job without a schedule, or has to complete for another."""
     if services.is_job(service):
         return not runs.is_scheduled(service)
-    return bool(exclusive.awaiting(tx, service))
+    return exclusive.is_awaited(tx, service)
 
 
 def is_outstanding(tx: ReadTx, service: api.Service) -> bool:
     """Return whether another service waits for this one, and it has not completed."""
-    return bool(exclusive.awaiting(tx, service)) and not _is_complete(tx, service)
+    return exclusive.is_awaited(tx, service) and not _is_complete(tx, service)
 
 
 def _is_complete(tx: ReadTx, service: api.Service) -> bool:

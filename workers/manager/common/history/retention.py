@@ -10,6 +10,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.protos.revisions_pb2 import Revision, StackRevision
+from swarmd.rules.releases import deployments
 from swarmd.rules.replicas import releases
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common import cluster_settings
@@ -87,5 +88,7 @@ def delete_orphans(tx: WriteTx, before: float) -> None:
     for stack in tx.stack_histories.find():
         if stack.name not in in_use and stack.meta.updated_at.seconds < before:
             delete_stack(tx, stack.id)
-    for service_id in sorted({revision.service_id for revision in tx.revisions.find()}):
+    # The specs that a deployment has staged have its ID.
+    active = {item.id for item in tx.deployments.find() if deployments.is_active(item)}
+    for service_id in sorted({revision.service_id for revision in tx.revisions.find()} - active):
         prune(tx, service_id)

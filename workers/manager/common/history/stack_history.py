@@ -202,6 +202,8 @@ def _continues(last: StackRevision, service_name: str, note: RevisionNote) -> bo
     gap = times.seconds(note.time) - times.seconds(last.note.time)
     if len(causes) > 1 and not causes <= _DEPLOYMENTS:
         return False
+    if note.cause == RevisionNote.STACK_ROLLBACK and note.restored != last.note.restored:
+        return False  # It undoes a rollback that has failed.
     if note.origin.batch:
         return last.note.origin.batch == note.origin.batch and gap <= _MAX_BATCH_GAP_SECONDS
     if last.note.origin != note.origin:

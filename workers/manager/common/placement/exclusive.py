@@ -28,6 +28,13 @@ def awaiting(tx: ReadTx, service: api.Service) -> list[api.Service]:
     return [other for other in dependents if name in dependencies.awaited([other])]
 
 
+def is_awaited(tx: ReadTx, service: api.Service) -> bool:
+    """Return whether a service waits for this one, or a spec that a deployment has staged."""
+    name = service.spec.annotations.name
+    staged = (api.Service(spec=item.spec) for item in tx.revisions.find(by.dependency(name)))
+    return bool(awaiting(tx, service)) or name in dependencies.awaited(staged)
+
+
 def is_exclusive(tx: ReadTx, service: api.Service) -> bool:
     """Return whether two tasks of one slot must never run at once. Global slots never move."""
     spec = service.spec
@@ -35,7 +42,7 @@ def is_exclusive(tx: ReadTx, service: api.Service) -> bool:
         is_step = labels.STACK in spec.annotations.labels and (
             spec.replicated_job.total_completions == 1
         )
-        applies = is_step or runs.is_scheduled(service) or bool(awaiting(tx, service))
+        applies = is_step or runs.is_scheduled(service) or is_awaited(tx, service)
     else:
         applies = _is_awaited_service(tx, service)
     return applies and not (
@@ -50,7 +57,7 @@ def is_never_repeated(tx: ReadTx, service: api.Service) -> bool:
 
 
 def _is_awaited_service(tx: ReadTx, service: api.Service) -> bool:
-    return dependencies.stays_completed(service) and bool(awaiting(tx, service))
+    return dependencies.stays_completed(service) and is_awaited(tx, service)
 
 
 def mark(tx: ReadTx, task: api.Task) -> None:

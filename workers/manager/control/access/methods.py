@@ -110,6 +110,7 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
         "GetDeploymentCheck": Rule(requests.check_deployment),
         "GetDeployment": _FILTERED,
         "ListDeployments": _FILTERED,
+        "QueueDeployment": Rule(requests.start_deployment),
         "RejectDeployment": Rule(requests.named_stack(_OPERATOR)),
         "StartDeployment": _change(requests.start_deployment),
         "StartOperation": _change(requests.start_operation),

@@ -16,6 +16,7 @@ from swarmd.common.concurrency import iter_cooperatively
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import FailedPreconditionError, NotFoundError, SwarmError
 from swarmd.rules.lifecycle import one_off
+from swarmd.rules.releases import deployments
 from swarmd.store import Select, Store, WriteTx
 from workers.manager.common.placement import colocation, fit
 from workers.manager.features.exec import access
@@ -68,8 +69,10 @@ class OneOffTasks(OneOffTasksServicer):
     async def _delete_unused(self) -> None:
         # An update runs after any creation that a cancelled call has already submitted.
         tasks = await self._store.update(lambda tx: tx.tasks.find())
+        active = filter(deployments.is_active, self._store.view().deployments.find())
+        builds = {key for item in active for member in item.members for key in member.builds}
         async for task in iter_cooperatively(tasks):
-            if one_off.is_one_off(task) and task.id not in self._in_use:
+            if one_off.is_one_off(task) and task.id not in self._in_use and task.id not in builds:
                 await self._store.update(partial(_delete, task.id))
 
     def _create(self, request: RunOneOffRequest, task_id: str, tx: WriteTx) -> None:

@@ -9,6 +9,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from swarmd import api
 from swarmd.api import nodes, tasks, times
 from swarmd.errors import SwarmError
+from swarmd.rules.lifecycle import one_off
 from swarmd.store import ReadTx, by
 from workers.manager.relays.log_broker.outbox import Outbox
 from workers.manager.relays.log_broker.sequencer import Sequencer
@@ -98,7 +99,7 @@ class Subscription:
 
     def selects(self, task: api.Task) -> bool:
         """Return whether the selector includes the task or its service."""
-        return task.id in self._task_ids or task.service_id in self._service_ids
+        return task.id in self._task_ids or one_off.service_id(task) in self._service_ids
 
     def match(self, tx: ReadTx) -> list[str]:
         """Resolve the selector and return the newly matched nodes.
