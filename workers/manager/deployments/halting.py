@@ -26,7 +26,7 @@ from workers.manager.common.placement import outages, unfinished_updates
 from workers.manager.common.placement.dirty import is_dirty
 from workers.manager.common.slots import Slot
 from workers.manager.control import restore, service_writes
-from workers.manager.deployments import changes
+from workers.manager.deployments import changes, pruning
 from workers.manager.orchestrators import new_task, versions
 from workers.manager.orchestrators.replica_restarts import replacements
 
@@ -176,10 +176,20 @@ class Halt:
         elif self._has_begun(service):
             return
         note = changes.new_note(self.deployment, RevisionNote.UPDATE, self.now)
+        is_running = runs.is_scheduled(service) and runs.active(service)
+        spec = (
+            pruning.retired_spec(tx, service, ()) if is_running else stopping.stopped(service.spec)
+        )
+        if spec == service.spec:
+            return
         try:
-            service_writes.set_spec(tx, service, stopping.stopped(service.spec), note)
+            service_writes.set_spec(tx, service, spec, note)
         except SwarmError as error:  # the deployment has to end in any case
             self._warn(service, f"may still start, because it cannot be stopped: {error}")
+            return
+        if is_running:
+            self._warn(service, "finishes its run, and is paused until the next deployment")
+            yield service
             return
         self._warn(service, "had not started, and is stopped until the next deployment")
         yield changes.hold(tx, service.id)

@@ -6,6 +6,7 @@ from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.task_labels import StartReason, TaskLabel
+from swarmd.rules import labels
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import dependencies, stopping
 from swarmd.rules.lifecycle.dependencies import Condition
@@ -279,15 +280,37 @@ def holds_slot(tx: ReadTx, task: api.Task | None) -> bool:
 
 
 def removed_predecessors(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Task]:
-    """Return the tasks of removed services that still run with this one's name or volumes."""
+    """Return the tasks of removed services that run with this one's name, command or volumes."""
     names = affinity.volume_names(task.spec)
-    return _removed_namesakes(tx, service, task) + [
+    return (
+        _removed_namesakes(tx, service, task)
+        + _renamed(tx, task)
+        + [
+            other
+            for node_id in sorted({pin.node_id for pin in affinity.volume_pins(tx, task)})
+            for other in tx.tasks.find(by.node(node_id))
+            if tx.services.get(other.service_id) is None
+            and holds_slot(tx, other)
+            and names & affinity.volume_names(other.spec)
+        ]
+    )
+
+
+def _renamed(tx: ReadTx, task: api.Task) -> list[api.Task]:
+    """Return the tasks of the same program whose service a rollback of its stack has removed."""
+
+    def program(item: api.Task) -> tuple[object, ...]:
+        container, stack = item.spec.container, item.service_annotations.labels.get(labels.STACK)
+        return stack, container.image.partition("@")[0], *container.command, *container.args
+
+    is_in_stack = labels.STACK in task.service_annotations.labels
+    return [
         other
-        for node_id in sorted({pin.node_id for pin in affinity.volume_pins(tx, task)})
-        for other in tx.tasks.find(by.node(node_id))
+        for other in (tx.tasks.find(by.desired_state(api.TaskState.REMOVE)) if is_in_stack else ())
         if tx.services.get(other.service_id) is None
+        and other.service_annotations.name != task.service_annotations.name
+        and program(other) == program(task)
         and holds_slot(tx, other)
-        and names & affinity.volume_names(other.spec)
     ]
 
 

@@ -3,11 +3,14 @@
 import asyncio
 from random import Random
 
+import pytest
+
 from swarmd import api
 from swarmd.api.protos import deployments_pb2 as messages
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import StackRevision
 from swarmd.common import ids
+from swarmd.errors import FailedPreconditionError
 from swarmd.rules import labels
 from swarmd.rules.releases import deployments
 from tests.unit.manager.common.history.releases import Releases, client, spec, version_of
@@ -109,6 +112,17 @@ class Stacks(Releases):
 
     async def run(self, *specs, **fields):
         return await self.finish(await self.begin(*specs, **fields))
+
+    async def queue(self, *specs, author="alice", **fields):
+        """Return a request that waits for its turn."""
+        request = self.request(specs=specs, queued=True, **fields)
+        await self.deployments.QueueDeployment(request, client(author))
+        await self.settle()
+        return request
+
+    async def assert_nothing_to_undo(self, advice="--to"):
+        with pytest.raises(FailedPreconditionError, match=f"nothing to undo.*{advice}"):
+            await self.begin(action=Deployment.ROLLBACK)
 
     async def begin_wait(self, kind, name="web", service=None, **fields):
         """Start the operation with which a `service` command follows its change."""

@@ -2,14 +2,13 @@
 
 import pytest
 
-from swarmd import api
 from swarmd.api import services
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RestoreServiceRequest
 from swarmd.errors import FailedPreconditionError
 from tests.unit.manager.common.history.releases import client
 from tests.unit.manager.control_plane import State
-from tests.unit.manager.deployments.stacks import member, migration
+from tests.unit.manager.deployments.stacks import member
 
 ROLLBACK = {"action": Deployment.ROLLBACK}
 ONE_BY_ONE = {"parallelism": 1, "delay": {"seconds": 10}}
@@ -34,9 +33,10 @@ async def test_rollback_ends_a_canary_and_changes_nothing_else(plane, versions, 
     if is_refused:
         with pytest.raises(FailedPreconditionError):
             await plane.begin(web(5), member("worker", 5))
-    for _ in range(2):
-        assert Deployment.SUCCEEDED == (await plane.run(**ROLLBACK)).state
-        assert ([2, 2, 2], [2]) == (plane.versions(), plane.versions("worker"))
+    assert Deployment.SUCCEEDED == (await plane.run(**ROLLBACK)).state
+    assert ([2, 2, 2], [2]) == (plane.versions(), plane.versions("worker"))
+    await (plane.assert_nothing_to_undo() if is_refused else plane.run(**ROLLBACK))
+    assert ([2, 2, 2], [2]) == (plane.versions(), plane.versions("worker"))
 
 
 async def test_rollback_of_a_later_deployment_also_ends_the_canary(plane):
@@ -58,40 +58,6 @@ async def test_service_does_not_return_to_an_earlier_canary(plane):
     assert 2 == (await plane.history()).rollback.number
 
 
-@pytest.mark.parametrize(
-    ("broken", "slow", "gives_way"),
-    [({("web", 2)}, set(), True), ({("web", 2)}, {("migrate", 2)}, False), (set(), set(), False)],
-)
-async def test_deployment_gives_way_if_its_release_only_fails(plane, broken, slow, gives_way):
-    update = {"parallelism": 1, "delay": {"seconds": 300}, "failure_action": "CONTINUE"}
-    await plane.run(migration(1), web(1))
-    plane.broken, plane.slow = broken, slow
-    deployment = await plane.begin(migration(2), web(2, update=update))
-    await plane.wait(15)
-    await plane.cancel(deployment, only_if_blocked=True, for_rollback=True)
-    assert (Deployment.FAILED if gives_way else Deployment.RUNNING) == plane.get(deployment).state
-    if gives_way:
-        assert Deployment.SUCCEEDED == (await plane.run(**ROLLBACK)).state
-        assert [1, 1, 1] == plane.versions()
-
-
-@pytest.mark.parametrize("has_node", [True, False])
-async def test_deployment_that_starts_slowly_does_not_give_way(plane, has_node):
-    await plane.run(web(1))
-    plane.behaviour = lambda _: State.STARTING
-    new = web(2)
-    new.task.placement.constraints.extend([] if has_node else ["node.labels.disk==ssd"])
-    deployment = await plane.begin(new)
-    await plane.wait(20)
-    for task in plane.desired(plane.service()) if has_node else ():
-        status = api.TaskStatus(state=State.STARTING, err="waiting for its network")
-        await plane.send(plane.agents["a"], task, status)
-    _connected = plane.agents.pop("a")  # It keeps its session, and reports nothing more.
-    await plane.advance(1)
-    await plane.cancel(deployment, only_if_blocked=True, for_rollback=True)
-    assert (Deployment.RUNNING if has_node else Deployment.FAILED) == plane.get(deployment).state
-
-
 async def roll_back_stack(plane):
     return await plane.run(**ROLLBACK)
 
@@ -99,7 +65,7 @@ async def roll_back_stack(plane):
 async def roll_back_service(plane):
     service = plane.service()
     target = (await plane.history()).rollback
-    request = RestoreServiceRequest(service_id=service.id, number=target.number)
+    request = RestoreServiceRequest(service_id=service.id, number=target.number or 1)
     await plane.api.RestoreService(request, client())
     return await plane.finish(await plane.begin_wait(Deployment.RESTORE))
 
@@ -107,15 +73,18 @@ async def roll_back_service(plane):
 @pytest.mark.parametrize("first", [roll_back_stack, roll_back_service])
 @pytest.mark.parametrize("again", [roll_back_stack, roll_back_service])
 @pytest.mark.parametrize("failures", [1, 2])
-async def test_repeating_a_paused_rollback_finishes_it(plane, first, again, failures):
+async def test_repeating_a_failed_rollback_finishes_it(plane, first, again, failures):
     for version in (1, 2):
         await plane.run(web(version, rollback=ONE_BY_ONE, update=ONE_BY_ONE))
     plane.broken.add(("web", 1))
     for _ in range(failures):
-        assert Deployment.FAILED == (await first(plane)).state
+        state = (await first(plane)).state
         await plane.wait(20)
-        assert services.update_paused(plane.service())
-        assert [2, 2] == plane.versions()
+        if first is roll_back_stack:
+            assert (Deployment.ROLLED_BACK, [2, 2, 2]) == (state, plane.versions())
+        else:
+            assert (Deployment.FAILED, [2, 2]) == (state, plane.versions())
+            assert services.update_paused(plane.service())
     plane.broken.clear()
     result = await again(plane)
     assert (Deployment.SUCCEEDED, [1, 1, 1]) == (result.state, plane.versions()), result.cause

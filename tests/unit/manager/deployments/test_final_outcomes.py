@@ -139,9 +139,9 @@ async def test_rollback_after_a_failure_keeps_the_working_release(plane, failure
         plane.broken.add(("web", 3))
         await plane.run(*release(3), rollback_on_failure=True)
     for _ in range(2):
-        rollback = await plane.run(action=Deployment.ROLLBACK)
-        assert (Deployment.SUCCEEDED, [2, 2]) == (rollback.state, plane.versions())
-        assert "`swarmd rollback --to 1 shop`" in rollback.warnings[0]
+        await plane.assert_nothing_to_undo("`swarmd rollback --to 1 shop`")
+    assert "--to 1 web" in (await plane.history()).rollback.refusal
+    assert [2, 2] == plane.versions()
     await plane.run(action=Deployment.ROLLBACK, revision=1)
     assert [1, 1] == plane.versions()
 
@@ -165,11 +165,14 @@ async def test_later_deployment_ends_the_effect_of_a_rejection(plane):
 
 
 async def test_cancellation_holds_a_task_that_has_waited_since_an_equal_spec(plane):
-    plane.slow.add(("migrate", 1))
-    first = await plane.begin(*release(1))
-    await plane.apply(release(2)[1], client("bob"))
+    def web(version):
+        return member("web", version, {labels.DEPENDS_ON: "db=healthy"})
+
+    usual, plane.behaviour = plane.behaviour, lambda _: State.STARTING
+    first = await plane.begin(member("db", 1), web(1))
+    await plane.apply(web(2), client("bob"))
     assert Deployment.FAILED == (await plane.finish(first)).state
-    await plane.cancel(await plane.begin(*release(1)))
-    plane.slow.clear()
+    await plane.cancel(await plane.begin(member("db", 1), web(1)))
+    plane.behaviour = usual
     await plane.wait(10)
-    assert {("migrate", 1)} == plane.started
+    assert {("db", 1)} == plane.started

@@ -139,7 +139,8 @@ async def test_rollback_runs_no_job(plane, ledger, kind, is_automatic):
     assert result.state in (Deployment.SUCCEEDED, Deployment.ROLLED_BACK)
     assert (1, 1) == (ledger.count(("migrate", 1)), ledger.count(("bill", 1)))
     assert ({1}, "complete: ") == (set(plane.versions()), status(plane))
-    assert "deployment skipped" == history(plane)[-1]
+    is_untouched = is_automatic and kind == "removed"
+    assert f"deployment {'succeeded' if is_untouched else 'skipped'}" == history(plane)[-1]
 
 
 async def test_rollback_does_not_retry_a_job_that_nothing_needs(plane, ledger):

@@ -163,7 +163,7 @@ async def test_rollback_runs_a_migration_that_never_completed(plane):
     await succeed(plane, *skipping(1))
     plane.broken.add(("migrate", 2))
     await plane.run(*skipping(2), rollback_on_failure=True)
-    assert Deployment.FAILED == (await plane.run(action=Deployment.ROLLBACK, revision=2)).state
+    assert Deployment.ROLLED_BACK == (await plane.run(action=Deployment.ROLLBACK, revision=2)).state
     assert ("web", 2) not in plane.started
 
 

@@ -49,7 +49,7 @@ async def test_failed_migration_ends_a_first_deployment(plane, rollback_on_failu
     deployment = await plane.run(*release(1), rollback_on_failure=rollback_on_failure)
     assert (Deployment.FAILED, 0) == (deployment.state, deployment.checkpoint.revision)
     assert deployment.cause.startswith("migrate: service failed: migrate.a")
-    assert [] == plane.versions()
+    assert plane.service("web") is None
 
 
 async def test_deployment_is_rolled_back_if_its_migration_loses_its_node(plane):
@@ -74,15 +74,13 @@ async def test_same_specs_retry_a_failed_release(plane, name):
     plane.broken.clear()
     deployment = await plane.run(*release(2))
     assert (Deployment.SUCCEEDED, [2, 2]) == (deployment.state, plane.versions())
-    assert {name, "web"} == {
-        item.name for item in deployment.members if item.change == Deployment.RETRY
-    }
+    assert [name] == [item.name for item in deployment.members if item.change == Deployment.RETRY]
     assert {1: "succeeded", 2: "failed", 3: "succeeded"} == await plane.outcomes()
 
 
 async def test_failure_waits_for_the_services_that_can_finish(plane):
     await plane.run(*release(1), member("api", 1, replicas=3))
-    plane.broken.add(("migrate", 2))
+    plane.broken.add(("web", 2))
     assert Deployment.FAILED == (await plane.run(*release(2), member("api", 2, replicas=3))).state
     assert services.update_completed(plane.service("api"))
 
@@ -221,7 +219,7 @@ async def test_change_by_another_client_ends_the_deployment_without_a_rollback(p
     await plane.run(*release(1))
     plane.slow.add(("migrate", 2))
     deployment = await plane.begin(*release(2), rollback_on_failure=True)
-    await plane.apply(release(2, replicas=3)[1], client("bob"))
+    await plane.apply(release(1, replicas=3)[1], client("bob"))
     assert Deployment.RUNNING == (await plane.finish(deployment, 10)).state
     await plane.apply(release(3)[1], client("bob"))
     deployment = await plane.finish(deployment)

@@ -8,7 +8,7 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import ListStackRevisionsRequest
 from swarmd.errors import FailedPreconditionError
 from swarmd.rules.lifecycle import stopping
-from tests.unit.manager.common.history.releases import client, spec
+from tests.unit.manager.common.history.releases import client, spec, version_of
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, release, with_secret
 
@@ -24,23 +24,37 @@ async def test_plain_rollback_never_restores_a_failed_release(plane, name, autom
     plane.broken |= {(name, 3), (name, 4)}
     await plane.run(*release(3))
     await plane.run(*release(4), rollback_on_failure=automatic)
-    for _ in range(3):
-        deployment = await plane.run(**ROLLBACK)
-        assert (Deployment.SUCCEEDED, [2, 2]) == (deployment.state, plane.versions())
+    if not automatic:
+        assert Deployment.SUCCEEDED == (await plane.run(**ROLLBACK)).state
+    for _ in range(2):
+        await plane.assert_nothing_to_undo()
+    assert [2, 2] == plane.versions()
     deployment = await plane.run(**ROLLBACK, revision=3)
     assert ["the deployment of revision 3 failed"] == deployment.warnings
-    assert Deployment.FAILED == deployment.state
+    assert (Deployment.ROLLED_BACK, [2, 2]) == (deployment.state, plane.versions())
 
 
-async def test_failed_rollback_can_be_tried_again(plane):
+@pytest.mark.parametrize("revision", [0, 1])
+async def test_failed_rollback_is_undone_and_can_be_tried_again(plane, revision):
     await plane.run(*release(1))
+    await plane.run(*release(2), member("worker", 2))
+    plane.broken.add(("web", 1))
+    assert Deployment.ROLLED_BACK == (await plane.run(**ROLLBACK)).state
+    assert ([2, 2], [2]) == (plane.versions(), plane.versions("worker"))
+    plane.broken.clear()
+    assert Deployment.SUCCEEDED == (await plane.run(**ROLLBACK, revision=revision)).state
+    assert [1, 1] == plane.versions()
+    assert ["failed", "succeeded", "succeeded"] == list((await plane.outcomes()).values())[2:]
+
+
+async def test_failed_rollback_does_not_return_to_a_failed_release(plane):
+    await plane.run(*release(1))
+    plane.broken.add(("web", 2))
     await plane.run(*release(2))
     plane.broken.add(("web", 1))
+    await plane.report(plane.running(plane.service())[0], State.FAILED)
     assert Deployment.FAILED == (await plane.run(**ROLLBACK)).state
-    assert Deployment.FAILED == (await plane.run(**ROLLBACK, revision=1)).state
-    plane.broken.clear()
-    assert Deployment.SUCCEEDED == (await plane.run(**ROLLBACK, revision=1)).state
-    assert ["failed", "succeeded"] == list((await plane.outcomes()).values())[2:]
+    assert 1 == version_of(plane.service().spec.task)
 
 
 async def test_rollback_succeeds_if_the_migration_that_it_waited_for_fails(plane):
@@ -175,7 +189,7 @@ async def test_stopped_stack_is_stopped_again_and_can_start(plane, automatic, na
     assert all(stopping.is_stopped(item.spec) for item in plane.store.view().services.find())
     assert [] == plane.versions() + plane.versions("agent")
     assert Deployment.SUCCEEDED == (await plane.run(action=Deployment.START)).state
-    replicas = 3 if automatic else 2
+    replicas = 3 if automatic or name == "migrate" else 2
     assert ([1] * replicas, [1]) == (plane.versions(), plane.versions("agent"))
 
 
@@ -256,7 +270,10 @@ async def test_rollback_after_any_history_runs_a_release_that_worked(plane, seed
         assert (not failing) == (deployment.state == Deployment.SUCCEEDED)
         if not failing:
             working = version
-        elif deployment.state == Deployment.ROLLED_BACK or rng.random() < 0.4:
+        elif deployment.state == Deployment.ROLLED_BACK:
+            await plane.assert_nothing_to_undo()
+            assert [working] * 2 == plane.versions()
+        elif rng.random() < 0.4:
             assert Deployment.SUCCEEDED == (await plane.run(**ROLLBACK)).state
             assert [working] * 2 == plane.versions()
 

@@ -74,9 +74,11 @@ async def test_rollback_of_a_deployed_secret_keeps_the_release(plane, key):
     spec = with_secret(member("web", 2), second)
     spec.task.container.secrets[0].secret_name = "key.2"
     await plane.run(spec)
-    with pytest.raises(FailedPreconditionError, match=r"only changed a secret.*--to 1"):
+    with pytest.raises(
+        FailedPreconditionError, match=r"only changed a secret.*file, and deploy again$"
+    ):
         await plane.run(action=Deployment.ROLLBACK)
-    assert "`swarmd rollback --to 1 web`" in (await plane.history()).rollback.refusal
+    assert "set the secret's old value again" in (await plane.history()).rollback.refusal
     assert (2, "key.2") == live(plane)
     await plane.run(action=Deployment.ROLLBACK, revision=1)
     assert (1, "key.2") == live(plane)
@@ -140,17 +142,24 @@ def shop(version, secret):
     return job, with_secret(web, secret)
 
 
-@pytest.mark.parametrize("failure", ["migration", "timeout", "drops the secret"])
+@pytest.mark.parametrize("failure", ["migration", "drops the secret"])
 async def test_rotation_is_refused_until_a_failed_release_is_rolled_back(plane, key, failure):
     await plane.run(*shop(2, key))
-    (plane.slow if failure == "timeout" else plane.broken).add(("migrate", 3))
+    plane.broken.add(("migrate", 3))
     specs = release(3, replicas=1) if failure == "drops the secret" else shop(3, key)
-    await plane.run(*specs, timeout_seconds=6)
-    for task in plane.running(plane.service("migrate")):
-        await plane.report(task, State.COMPLETE)
+    await plane.run(*specs)
     with pytest.raises(FailedPreconditionError, match="`swarmd rollback shop`"):
         await rotate(plane)
     await plane.run(action=Deployment.ROLLBACK)
+    await rotate(plane)
+    assert (2, "key.2") == live(plane)
+
+
+async def test_rotation_after_a_timeout_keeps_the_release(plane, key):
+    await plane.run(*shop(2, key))
+    plane.slow.add(("migrate", 3))
+    await plane.run(*shop(3, key), timeout_seconds=6)
+    await plane.report(*plane.running(plane.service("migrate")), State.COMPLETE)
     await rotate(plane)
     assert (2, "key.2") == live(plane)
 

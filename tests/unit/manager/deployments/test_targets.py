@@ -135,7 +135,7 @@ async def test_undone_replica_count_leaves_a_revision(plane):
     operation = await plane.finish(await change(plane, started(2, replicas=2)))
     assert Deployment.ROLLED_BACK == operation.state
     assert [1, 2, 3] == [item.number for item in (await plane.history()).revisions]
-    assert "stays at revision 3" in (await target(plane)).nothing_to_undo
+    assert "stays at revision 3" in (await plane.history()).rollback.refusal
 
 
 @pytest.mark.parametrize(("uptime", "version"), [(8, 1), (99, 2)])

@@ -1,0 +1,312 @@
+"""The order of a deployment: check, migrate, switch, remove."""
+
+import pytest
+
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.errors import InvalidArgumentError
+from swarmd.rules import labels
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import stopping
+from tests.unit.manager.common.history.releases import client, version_of
+from tests.unit.manager.control_plane import Condition, State
+from tests.unit.manager.deployments.stacks import AFTER_MIGRATION, member, migration, release
+from workers.manager.common.history import retention
+
+AUTOMATIC = {"prune": True, "rollback_on_failure": True}
+
+
+def schedule(name, version):
+    spec = migration(version)
+    spec.annotations.name = name
+    spec.annotations.labels[labels.CRON] = "@every 60s"
+    return spec
+
+
+def site(name, version):
+    spec = member(name, version, AFTER_MIGRATION)
+    spec.annotations.labels["swarmd.socket"] = "127.0.0.1:8000"
+    return spec
+
+
+def has_socket(plane):
+    return "swarmd.socket" in plane.service().spec.annotations.labels
+
+
+def container(name, image, version, needs=""):
+    spec = member(name, version, {labels.DEPENDS_ON: needs} if needs else None)
+    spec.task.container.image = image
+    return spec
+
+
+def step(name, image, version, needs=""):
+    spec = container(name, image, version, needs)
+    spec.replicated_job.total_completions = spec.replicated_job.max_concurrent = 1
+    spec.task.restart.condition = Condition.NONE
+    return spec
+
+
+def names(plane):
+    return sorted(service.spec.annotations.name for service in plane.store.view().services.find())
+
+
+def stored_version(plane, name):
+    return version_of(plane.service(name).spec.task)
+
+
+def staged(plane):
+    return [item for item in plane.store.view().revisions.find() if not item.number]
+
+
+async def finish_migration(plane, name="migrate"):
+    await plane.report(*plane.running(plane.service(name)), State.COMPLETE)
+
+
+@pytest.mark.parametrize("automatic", [False, True])
+@pytest.mark.parametrize("is_job", [False, True])
+async def test_failed_migration_touches_no_other_service(plane, automatic, is_job):
+    def specs(version):
+        first, web = release(version)
+        if not is_job:
+            first.replicated.replicas = 1
+        return first, web, member("worker", version), schedule("bill", version)
+
+    await plane.run(*specs(1))
+    plane.slow.add(("migrate", 2))
+    deployment = await plane.begin(*specs(2), rollback_on_failure=automatic)
+    await plane.wait(130)
+    await plane.report(*plane.running(plane.service("migrate")), State.FAILED)
+    state = (await plane.finish(deployment)).state
+    assert (Deployment.ROLLED_BACK if automatic else Deployment.FAILED) == state
+    await plane.wait(130)
+    assert ("bill", 1) in plane.started
+    assert ["migrate"] == [name for name, version in plane.started if version == 2]
+    assert [] == staged(plane)
+
+
+async def test_refused_spec_changes_nothing(plane):
+    await plane.run(*release(1))
+    first, web = release(2)
+    web.task.container.secrets.add(secret_id="gone", secret_name="gone", file={"name": "key"})
+    with pytest.raises(InvalidArgumentError, match="failed to update service web"):
+        await plane.begin(first, web)
+    assert (1, []) == (stored_version(plane, "migrate"), staged(plane))
+
+
+async def test_spec_that_is_refused_after_the_migration_is_rolled_back(plane):
+    await plane.run(migration(1), member("web", 1, AFTER_MIGRATION))
+    plane.slow.add(("migrate", 2))
+    deployment = await plane.begin(*release(2), member("api", 2, AFTER_MIGRATION), **AUTOMATIC)
+    other = member("api", 9)
+    del other.annotations.labels[labels.STACK]
+    await plane.apply(other, client("bob"))
+    await finish_migration(plane)
+    deployment = await plane.finish(deployment)
+    assert (Deployment.ROLLED_BACK, [1]) == (deployment.state, plane.versions())
+    assert deployment.cause.startswith("failed to create service api")
+
+
+async def test_dependencies_of_a_migration_are_updated_first(plane):
+    def specs(version):
+        yield container("db", "app", version)
+        yield step("migrate", "app", version, "db")
+        yield container("web", "app", version, "migrate=completed")
+
+    await plane.run(*specs(1))
+    plane.slow.add(("migrate", 2))
+    await plane.begin(*specs(2))
+    await plane.wait(30)
+    assert [[2], [2], [1]] == [plane.versions(name) for name in ("db", "migrate", "web")]
+
+
+async def test_dependency_of_a_second_migration_waits_for_the_first(plane):
+    def specs(version):
+        yield step("migrate", "app", version)
+        yield container("api", "app", version)
+        yield step("seed", "tools", version, "api")
+        yield container("web", "proxy", version, "migrate=completed,seed=completed")
+
+    await plane.run(*specs(1))
+    plane.slow.add(("migrate", 2))
+    deployment = await plane.begin(*specs(2))
+    await plane.wait(30)
+    assert 1 == stored_version(plane, "api")
+    await finish_migration(plane)
+    assert Deployment.SUCCEEDED == (await plane.finish(deployment)).state
+    assert [2] == plane.versions()
+
+
+async def test_new_database_starts_beside_a_migration_that_does_not_declare_it(plane):
+    plane.slow.add(("migrate", 1))
+    await plane.begin(
+        container("db", "postgres", 1),
+        step("migrate", "app", 1),
+        container("worker", "app", 1),
+        container("web", "proxy", 1, "migrate=completed"),
+    )
+    await plane.wait(10)
+    assert {("db", 1), ("migrate", 1)} == plane.started
+
+
+async def test_new_leader_applies_the_staged_specs(plane):
+    await plane.run(*release(1))
+    plane.slow.add(("migrate", 2))
+    deployment = await plane.begin(*release(2))
+    await plane.store.update(lambda tx: retention.delete_orphans(tx, 0))
+    await plane.start_leader()
+    await plane.connect("a")
+    await plane.wait(90)
+    await finish_migration(plane)
+    assert (Deployment.SUCCEEDED, [2, 2]) == (
+        (await plane.finish(deployment)).state,
+        plane.versions(),
+    )
+    assert {1: "succeeded", 2: "succeeded"} == await plane.outcomes()
+
+
+async def test_scaling_during_a_migration_is_kept(plane):
+    await plane.run(*release(1))
+    plane.slow.add(("migrate", 2))
+    deployment = await plane.begin(*release(2))
+    await plane.apply(release(1, replicas=3)[1], client("bob"))
+    await finish_migration(plane)
+    await plane.finish(deployment)
+    assert [2, 2, 2] == plane.versions()
+
+
+async def test_renamed_service_serves_until_the_switch_and_is_deleted_last(plane):
+    await plane.run(migration(1), site("web", 1))
+    plane.slow.add(("migrate", 2))
+    deployment = await plane.begin(migration(2), site("site", 2), **AUTOMATIC)
+    await plane.wait(20)
+    (old,) = plane.running(plane.service())
+    plane.ignore_stop("web")
+    await finish_migration(plane)
+    await plane.wait(20)
+    assert (["migrate", "web"], False) == (names(plane), has_socket(plane))
+    await plane.report(old, State.SHUTDOWN)
+    await plane.advance(1)
+    assert ["migrate", "site", "web"] == names(plane)
+    assert Deployment.SUCCEEDED == (await plane.finish(deployment)).state
+    assert (["migrate", "site"], [2]) == (names(plane), plane.versions("site"))
+    await plane.run(action=Deployment.ROLLBACK)
+    assert ([1], True) == (plane.versions(), has_socket(plane))
+
+
+@pytest.mark.parametrize("repair", ["automatic", "rollback", "deployment"])
+async def test_failed_rename_starts_the_same_service_again(plane, repair):
+    await plane.run(migration(1), site("web", 1))
+    service_id = plane.service().id
+    plane.broken.add(("site", 2))
+    is_automatic = repair == "automatic"
+    await plane.run(migration(2), site("site", 2), prune=True, rollback_on_failure=is_automatic)
+    if repair == "rollback":
+        await plane.run(action=Deployment.ROLLBACK)
+    elif repair == "deployment":
+        await plane.run(migration(1), site("web", 1), prune=True)
+    assert (["migrate", "web"], [1]) == (names(plane), plane.versions())
+    assert (service_id, True) == (plane.service().id, has_socket(plane))
+
+
+async def test_pruned_database_stops_first_if_the_migration_needs_its_volume(plane):
+    def specs(name, version):
+        database = container(name, "postgres", version)
+        database.task.container.mounts.add(type="VOLUME", source="data", target="/data")
+        web = container(f"web{version}", "app", version, "migrate=completed")
+        return database, step("migrate", "app", version, name), web
+
+    await plane.run(*specs("db", 1))
+    plane.slow.add(("migrate", 2))
+    await plane.begin(*specs("pg", 2), **AUTOMATIC)
+    await plane.wait(20)
+    assert [[], [2], [2], [1]] == [plane.versions(name) for name in ("db", "pg", "migrate", "web1")]
+
+
+async def test_renamed_job_finishes_its_run_before_its_successor_is_added(plane):
+    plane.slow.add(("bill", 1))
+    await plane.run(member("web", 1), schedule("bill", 1))
+    await plane.wait(65)
+    (run,) = plane.running(plane.service("bill"))
+    deployment = await plane.begin(member("web", 2), schedule("invoice", 2), **AUTOMATIC)
+    await plane.wait(130)
+    assert (["bill", "web"], [2]) == (names(plane), plane.versions())
+    assert [run.id] == [task.id for task in plane.running(plane.service("bill"))]
+    await plane.report(run, State.COMPLETE)
+    assert Deployment.SUCCEEDED == (await plane.finish(deployment)).state
+    assert ["invoice", "web"] == names(plane)
+
+
+async def test_failed_deployment_resumes_a_pruned_schedule(plane):
+    await plane.run(member("web", 1), schedule("bill", 1))
+    before = plane.service("bill")
+    plane.broken.add(("web", 2))
+    await plane.run(member("web", 2), schedule("invoice", 2), **AUTOMATIC)
+    assert ["bill", "web"] == names(plane)
+    assert (before.id, before.spec) == (plane.service("bill").id, plane.service("bill").spec)
+
+
+async def test_rollback_lets_a_job_that_it_removes_finish(plane):
+    plane.slow.add(("bill", 2))
+    await plane.run(member("web", 1))
+    await plane.run(member("web", 2), schedule("bill", 2))
+    await plane.wait(65)
+    rollback = await plane.begin(action=Deployment.ROLLBACK)
+    await plane.wait(30)
+    assert ([1], True) == (plane.versions(), bool(runs.active(plane.service("bill"))))
+    await plane.report(*plane.running(plane.service("bill")), State.COMPLETE)
+    assert (Deployment.SUCCEEDED, ["web"]) == ((await plane.finish(rollback)).state, names(plane))
+    assert dict.fromkeys((1, 2, 3), "succeeded") == await plane.outcomes()
+
+
+async def test_cancellation_lets_the_run_of_a_new_schedule_finish(plane):
+    plane.slow.add(("bill", 2))
+    await plane.run(member("web", 1))
+    plane.ignore_stop("web")
+    deployment = await plane.begin(member("web", 2), schedule("bill", 2))
+    await plane.wait(65)
+    await plane.cancel(deployment)
+    await plane.wait(5)
+    await plane.report(*plane.running(plane.service("bill")), State.COMPLETE)
+    await plane.wait(130)
+    assert [runs.Run.SUCCEEDED] == [
+        run.outcome for run in runs.read(plane.service("bill")).entries if run.attempts
+    ]
+
+
+async def test_rollback_of_a_rename_starts_the_program_after_its_twin_has_exited(plane):
+    await plane.run(member("beat", 1))
+    await plane.run(member("clock", 1), prune=True)
+    (twin,) = plane.running(plane.service("clock"))
+    plane.ignore_stop("clock")
+    rollback = await plane.begin(action=Deployment.ROLLBACK)
+    await plane.wait(5)
+    assert [] == plane.versions("beat")
+    await plane.report(twin, State.SHUTDOWN)
+    assert (Deployment.SUCCEEDED, [1]) == (
+        (await plane.finish(rollback)).state,
+        plane.versions("beat"),
+    )
+
+
+async def test_stopped_service_stays_stopped_if_its_removal_is_undone(plane):
+    await plane.run(member("web", 1), member("worker", 1))
+    await plane.apply(stopping.stopped(member("worker", 1)))
+    plane.broken.add(("web", 2))
+    assert Deployment.ROLLED_BACK == (await plane.run(member("web", 2), **AUTOMATIC)).state
+    assert stopping.is_stopped(plane.service("worker").spec)
+
+
+async def test_pruning_keeps_the_services_of_inactive_profiles(plane):
+    await plane.run(member("web", 1), member("worker", 1), member("old", 1))
+    await plane.run(member("web", 2), prune=True, inactive=["worker"])
+    assert (["web", "worker"], [1]) == (names(plane), plane.versions("worker"))
+
+
+async def test_large_stack_is_staged_and_pruned_in_batches(plane):
+    def specs(prefix, version):
+        others = (member(f"{prefix}{index}", version, replicas=0) for index in range(60))
+        return *release(version), *others
+
+    await plane.run(*specs("a", 1))
+    assert Deployment.SUCCEEDED == (await plane.run(*specs("b", 2), **AUTOMATIC)).state
+    assert sorted(spec.annotations.name for spec in specs("b", 2)) == names(plane)
+    assert {1: "succeeded", 2: "succeeded"} == await plane.outcomes()
