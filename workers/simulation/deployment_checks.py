@@ -102,6 +102,7 @@ class DeploymentChecker:
                 self._started_at[new.id] = new.meta.version.index
             yield from _check_lock(tx, new, old, changed)
             yield from _check_migrations(tx, new, changed)
+            yield from _check_order(tx, new, changed, current)
             if new.restored != old.restored and not self.requests[new.id].revision:
                 yield from self._check_target(new, _release(previous))
             if new.state == Deployment.SUCCEEDED:
@@ -281,6 +282,27 @@ def _check_migrations(
                 is_current = task.job_iteration == job.job_status.job_iteration
                 if is_current and model.is_desired(task) and _is_live(tx, task):
                     yield "migration", f"{describe(deployment)} replaces {describe_task(task)}"
+
+
+def _check_order(
+    tx: ReadTx, deployment: Deployment, changed: Sequence[api.Service], current: Services
+) -> Violations:
+    """Check that no other program changes before the deployment's migration has completed."""
+    members = {member.name: member for member in deployment.members if member.change}
+    is_switch = deployment.action == Deployment.DEPLOY and deployment.state == Deployment.RUNNING
+    if not (is_switch and MIGRATION in members and MIGRATION in current) or deployment.ending:
+        return
+    job = current[MIGRATION]
+    has_completed = not members[MIGRATION].pending and any(
+        task.job_iteration == job.job_status.job_iteration and task.status.state == model.COMPLETE
+        for task in tx.tasks.find(by.service(job.id))
+    )
+    is_left_out = stopping.is_stopped(job.spec) or runs.is_skipped(job)
+    for name in (item.spec.annotations.name for item in changed):
+        is_due = name not in (MIGRATION, f"{STACK}_archive")
+        applies = is_due and coverage.applies("order", {"migration is left out": is_left_out})
+        if applies and not has_completed:
+            yield "order", f"{describe(deployment)} changes {name} before its migration"
 
 
 def _has_defect(release: Release) -> bool:

@@ -76,6 +76,7 @@ DESCRIPTIONS: Final[Mapping[str, str]] = {
     "lock": "no two active deployments share a lock, and each has that of the stack it changes",
     "migrated": "a service that has worked starts its replicas despite a later migration",
     "job-overlap": "a slot of a migration or scheduled job never has two processes",
+    "order": "a deployment changes no other program before its migration has completed",
     "migration": "no deployment other than a stop replaces or removes a running migration",
     "succeeded": "a deployment succeeds only after its specs have replaced the old ones and run",
     "rolled-back": "an automatic rollback restores the specs, replica counts and stopped state",

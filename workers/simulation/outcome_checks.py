@@ -115,7 +115,11 @@ class OutcomeChecker:
                 )
                 if applies and member.name in blamed and any(_is_down(tx, task) for task in wanted):
                     yield "hotfix", f"unchanged {member.name} on a down node fails a deployment"
-            elif member.change and deployment.state in (Deployment.FAILED, Deployment.CANCELLED):
+            elif (
+                member.change
+                and not member.pending
+                and deployment.state in (Deployment.FAILED, Deployment.CANCELLED)
+            ):
                 self._expect_halt(deployment, service, wanted)
 
     def _expect_halt(

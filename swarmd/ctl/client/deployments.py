@@ -85,7 +85,7 @@ async def start_deployment(
     """
     request.id, request.session = ids.new_id(SystemRandom()), _session()
     calls = Calls(control, request.id, lock_timeout)
-    request.queued = request.queued and await calls.enqueue(request)
+    request.queued = request.queued and lock_timeout != 0 and await calls.enqueue(request)
 
     async def prepare() -> None:
         if add_specs is not None:

@@ -146,7 +146,7 @@ async def deploy_command(
     """Create or update a stack and wait for it to converge
 
     The leader runs the deployment, so it continues if this command is interrupted. If another
-    deployment of the stack is running, this one waits for it.
+    deployment of the stack is running, this one waits for it, and fails if a later one replaces it.
     """
     return await deploy(control, name, sources=_sources(files, env_paths), **flags)
 

@@ -61,8 +61,8 @@ async def rollback(control: Control, name: str, *, revision: int | None, options
 
     Services that were added since the revision are removed, and removed ones are created again.
     Rotated secrets are kept, and so are replica counts unless nothing else differs. After a
-    deployment that was rejected or has already been rolled back, nothing changes unless you pass
-    --to.
+    deployment that was rejected or has already been rolled back, it fails unless you pass --to. On
+    a terminal or with --to, it ends a running deployment.
     """
     return await roll_back_stack(control, name, revision or 0, options)
 
