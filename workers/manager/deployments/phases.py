@@ -20,7 +20,7 @@ from swarmd.api import images, services, tasks
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.rules import labels
 from swarmd.rules.jobs import runs
-from swarmd.rules.lifecycle import dependencies
+from swarmd.rules.lifecycle import dependencies, stopping
 from swarmd.rules.settings import options
 from swarmd.store import ReadTx, by
 from workers.manager.common.history import migrations
@@ -185,7 +185,18 @@ def assign(change: Change) -> bool:
             member.step = member.step or step
     for name in change.migrations:
         del change.members[name].down[:]  # Its failure is not excused.
+        if stopping.is_stopped(change.specs[name]):
+            _await_later_start(change, name)
     active = (
         item for item in change.members.values() if item.pending or item.name in change.migrations
     )
     return len({member.step for member in active}) > 1
+
+
+def _await_later_start(change: Change, migration: str) -> None:
+    """Leave the order to `depends_on`, because the migration runs only when its stack starts."""
+    for name, spec in change.specs.items():
+        is_undeclared = migration not in change.needs[name] and change.follows(name, [migration])
+        if is_undeclared and change.members[name].change:
+            wanted = dependencies.read(spec) | {migration: dependencies.Condition.COMPLETED}
+            spec.annotations.labels[labels.DEPENDS_ON] = dependencies.to_label(wanted)

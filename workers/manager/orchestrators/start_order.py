@@ -5,16 +5,16 @@ from collections.abc import Collection, Iterable, Iterator
 from swarmd import api
 from swarmd.api import nodes, services, tasks
 from swarmd.api.conditions import TaskCondition
+from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.task_labels import StartReason, TaskLabel
-from swarmd.rules import labels
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import dependencies, stopping
 from swarmd.rules.lifecycle.dependencies import Condition
-from swarmd.rules.releases import revisions
+from swarmd.rules.releases import deployments, revisions
 from swarmd.rules.replicas.releases import has_release, release_of
 from swarmd.store import ReadTx, by
 from swarmd.store.tables import task_name
-from workers.manager.common.history import migrations, service_history
+from workers.manager.common.history import migrations, service_history, stack_history
 from workers.manager.common.placement import affinity, causes, dirty, exclusive, unfinished_updates
 from workers.manager.orchestrators import last_runs
 
@@ -280,11 +280,11 @@ def holds_slot(tx: ReadTx, task: api.Task | None) -> bool:
 
 
 def removed_predecessors(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Task]:
-    """Return the tasks of removed services that run with this one's name, command or volumes."""
+    """Return the tasks of removed services that still run in this one's place or on its volumes."""
     names = affinity.volume_names(task.spec)
     return (
         _removed_namesakes(tx, service, task)
-        + _renamed(tx, task)
+        + _rolled_back(tx, service)
         + [
             other
             for node_id in sorted({pin.node_id for pin in affinity.volume_pins(tx, task)})
@@ -296,21 +296,29 @@ def removed_predecessors(tx: ReadTx, service: api.Service, task: api.Task) -> li
     )
 
 
-def _renamed(tx: ReadTx, task: api.Task) -> list[api.Task]:
-    """Return the tasks of the same program whose service a rollback of its stack has removed."""
-
-    def program(item: api.Task) -> tuple[object, ...]:
-        container, stack = item.spec.container, item.service_annotations.labels.get(labels.STACK)
-        return stack, container.image.partition("@")[0], *container.command, *container.args
-
-    is_in_stack = labels.STACK in task.service_annotations.labels
+def _rolled_back(tx: ReadTx, service: api.Service) -> list[api.Task]:
+    """Return the tasks that a rollback removes, if it brings this service back in their place."""
+    stack = tx.stack_histories.get(stack_history.history_id(stack_history.stack_of(service.spec)))
+    rollback = (
+        tx.deployments.get(stack.revisions[-1].note.origin.client)
+        if stack and stack.revisions
+        else None
+    )
+    if rollback is None or not (rollback.restored and deployments.is_active(rollback)):
+        return []
+    members = deployments.current_members(rollback)
+    changes = {
+        item.change for item in (*members, *rollback.members) if item.service_id == service.id
+    }
+    if changes.isdisjoint((Deployment.CREATE, Deployment.REMOVE)):
+        return []
+    removed = (item.service_id for item in members if item.change == Deployment.REMOVE)
     return [
-        other
-        for other in (tx.tasks.find(by.desired_state(api.TaskState.REMOVE)) if is_in_stack else ())
-        if tx.services.get(other.service_id) is None
-        and other.service_annotations.name != task.service_annotations.name
-        and program(other) == program(task)
-        and holds_slot(tx, other)
+        task
+        for key in removed
+        if tx.services.get(key) is None
+        for task in tx.tasks.find(by.service(key))
+        if holds_slot(tx, task)
     ]
 
 

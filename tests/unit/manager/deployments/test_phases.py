@@ -147,6 +147,20 @@ async def test_new_database_starts_beside_a_migration_that_does_not_declare_it(p
     assert {("db", 1), ("migrate", 1)} == plane.started
 
 
+async def test_start_of_a_stopped_stack_runs_its_migration_first(plane):
+    def specs(version):
+        yield step("migrate", "app", version)
+        yield container("web", "app", version, "migrate=completed")
+        yield container("worker", "app", version)
+
+    await plane.run(*specs(1))
+    await plane.run(action=Deployment.STOP)
+    await plane.run(*specs(2))
+    plane.broken.add(("migrate", 2))
+    await plane.run(action=Deployment.START)
+    assert ["migrate"] == [name for name, version in plane.started if version == 2]
+
+
 async def test_new_leader_applies_the_staged_specs(plane):
     await plane.run(*release(1))
     plane.slow.add(("migrate", 2))
@@ -272,19 +286,24 @@ async def test_cancellation_lets_the_run_of_a_new_schedule_finish(plane):
     ]
 
 
-async def test_rollback_of_a_rename_starts_the_program_after_its_twin_has_exited(plane):
-    await plane.run(member("beat", 1))
-    await plane.run(member("clock", 1), prune=True)
-    (twin,) = plane.running(plane.service("clock"))
+@pytest.mark.parametrize("is_automatic", [False, True])
+async def test_rollback_of_a_rename_waits_for_the_new_service_to_exit(plane, is_automatic):
+    await plane.run(member("web", 1), member("beat", 1))
+    deployment = await plane.begin(member("web", 2), member("clock", 2), **AUTOMATIC)
+    await plane.wait(2)
+    (successor,) = plane.running(plane.service("clock"))
     plane.ignore_stop("clock")
-    rollback = await plane.begin(action=Deployment.ROLLBACK)
-    await plane.wait(5)
-    assert [] == plane.versions("beat")
-    await plane.report(twin, State.SHUTDOWN)
-    assert (Deployment.SUCCEEDED, [1]) == (
-        (await plane.finish(rollback)).state,
-        plane.versions("beat"),
-    )
+    if is_automatic:
+        plane.broken.add(("web", 2))
+        await plane.report(*plane.running(plane.service()), State.FAILED)
+    else:
+        await plane.finish(deployment)
+        deployment = await plane.begin(action=Deployment.ROLLBACK)
+    await plane.wait(10)
+    assert ([1], []) == (plane.versions(), plane.versions("beat"))
+    await plane.report(successor, State.SHUTDOWN)
+    await plane.finish(deployment)
+    assert [1] == plane.versions("beat")
 
 
 async def test_stopped_service_stays_stopped_if_its_removal_is_undone(plane):
