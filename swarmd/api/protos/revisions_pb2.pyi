@@ -128,6 +128,7 @@ class Revision(_message.Message):
     FAILED_FIELD_NUMBER: _builtins.int
     UPLOAD_DELETED_FIELD_NUMBER: _builtins.int
     COMPLETED_FIELD_NUMBER: _builtins.int
+    UNDOES_FAILURE_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """SERVICE_ID-NUMBER"""
     service_id: _builtins.str
@@ -140,6 +141,10 @@ class Revision(_message.Message):
     """
     completed: _builtins.bool
     """Whether a job or migration had completed with this spec. Set when a change replaces it."""
+    undoes_failure: _builtins.bool
+    """Set for a stack's rollback if the previous revision has failed with its stack, whose history
+    may forget that sooner.
+    """
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property
@@ -166,10 +171,11 @@ class Revision(_message.Message):
         failed: _builtins.bool = ...,
         upload_deleted: _builtins.bool = ...,
         completed: _builtins.bool = ...,
+        undoes_failure: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["meta", b"meta", "note", b"note", "spec", b"spec", "spec_version", b"spec_version"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "completed", b"completed", "failed", b"failed", "id", b"id", "meta", b"meta", "note", b"note", "number", b"number", "service_id", b"service_id", "spec", b"spec", "spec_version", b"spec_version", "upload_deleted", b"upload_deleted"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "completed", b"completed", "failed", b"failed", "id", b"id", "meta", b"meta", "note", b"note", "number", b"number", "service_id", b"service_id", "spec", b"spec", "spec_version", b"spec_version", "undoes_failure", b"undoes_failure", "upload_deleted", b"upload_deleted"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -294,10 +300,13 @@ class StackRevision(_message.Message):
     OUTCOME_FIELD_NUMBER: _builtins.int
     AFTER_FAILURE_FIELD_NUMBER: _builtins.int
     REPLICAS_BEFORE_FIELD_NUMBER: _builtins.int
+    REPEATS_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     outcome: Global___StackRevision.Outcome.ValueType
     after_failure: _builtins.bool
     """Set if the latest deployment was rejected or failed, and left the stack at this revision."""
+    repeats: _builtins.int
+    """For a rollback, the number of the first revision with the same specs. It may have been deleted."""
     @_builtins.property
     def note(self) -> Global___RevisionNote:
         """The time is that of the last change in this revision."""
@@ -328,10 +337,11 @@ class StackRevision(_message.Message):
         outcome: Global___StackRevision.Outcome.ValueType = ...,
         after_failure: _builtins.bool = ...,
         replicas_before: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        repeats: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["note", b"note"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_failure", b"after_failure", "changes", b"changes", "members", b"members", "note", b"note", "number", b"number", "outcome", b"outcome", "replicas_before", b"replicas_before"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_failure", b"after_failure", "changes", b"changes", "members", b"members", "note", b"note", "number", b"number", "outcome", b"outcome", "repeats", b"repeats", "replicas_before", b"replicas_before"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

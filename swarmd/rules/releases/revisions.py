@@ -6,6 +6,7 @@ revision, and restoring a revision keeps it.
 """
 
 import hashlib
+from collections.abc import Hashable, Iterable
 from typing import Final
 
 from swarmd import api
@@ -15,6 +16,17 @@ from swarmd.rules.releases import spec_diff
 
 RETAINED: Final = 10
 """The default number of revisions that are kept for each service and each stack."""
+
+
+def last_releases(working: Iterable[tuple[int, Hashable]], limit: int) -> set[int]:
+    """Return the first revision of each of the last `limit` distinct releases.
+
+    `working` has the number and the release of each revision that has not failed, oldest first.
+    """
+    numbers: dict[Hashable, int] = {}
+    for number, release in working:
+        numbers[release] = numbers.pop(release, number)
+    return set(list(numbers.values())[-limit:])
 
 
 def changes(old: api.ServiceSpec, new: api.ServiceSpec) -> list[spec_diff.Difference]:

@@ -148,7 +148,8 @@ class ClusterSettings:
     )
     revision_history_limit: int = _setting(
         option_types.integer(2, _MAX_REVISIONS),
-        "Number of revisions to keep of each service and stack, with their artifacts and images",
+        "Number of revisions, and of working releases, to keep of each service and stack, with"
+        " their artifacts and images",
         default=str(RETAINED),
         if_invalid=_MAX_REVISIONS,
     )

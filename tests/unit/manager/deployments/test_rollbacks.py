@@ -134,7 +134,7 @@ async def test_last_working_release_outlasts_any_number_of_failures(plane):
     for version in range(2, 15):
         plane.broken.add(("web", version))
         await plane.run(member("web", version))
-    assert [1, *range(6, 15)] == list(await plane.outcomes())
+    assert [1, *range(5, 15)] == list(await plane.outcomes())
     await plane.run(**ROLLBACK)
     assert [1] == plane.versions()
 

@@ -6,7 +6,7 @@ from swarmd import api
 from swarmd.api.protos.revisions_pb2 import StackHistory, StackRevision
 from swarmd.rules.releases import revisions
 from swarmd.store import ReadTx
-from workers.manager.common.history import records, service_history, stack_history
+from workers.manager.common.history import records, stack_history
 
 
 def essential_specs(tx: ReadTx) -> Iterator[api.ServiceSpec]:
@@ -56,7 +56,10 @@ def _of_stack(tx: ReadTx, stack: StackHistory) -> Iterator[api.ServiceSpec]:
         stack_history.last_working(history[:-1]),
         stack_history.before_last_deployment(history),
     )
-    for revision in filter(None, (*_succeeded(stack)[-2:], *targets)):
-        for member in revision.members.values():
-            if found := service_history.find(tx, member.service_id, member.revision):
+    releases = revisions.last_releases(map(stack_history.release_of, _succeeded(stack)), 2)
+    for revision in filter(
+        None, (*(item for item in history if item.number in releases), *targets)
+    ):
+        for name in revision.members:
+            if found := stack_history.find_member(tx, revision, name):
                 yield found.spec

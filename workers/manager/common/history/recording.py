@@ -71,6 +71,7 @@ def batch(tx: WriteTx) -> Iterator[_Batch]:
     finally:
         _open_batch.reset(token)
     for stack in current.stacks.values():
+        stack_history.mark_repetition(tx, stack)
         store_stack(tx, stack)
     for service_id in current.service_ids:
         retention.prune(tx, service_id)
@@ -113,6 +114,8 @@ def _add_revision(
     if note.cause in ROLLBACKS and not (note.cause == RevisionNote.ROLLBACK and note.restored):
         same = (item.number for item in reversed(history) if revisions.is_same(item.spec, new.spec))
         revision.note.restored = next(same, 0)
+    if note.cause == RevisionNote.STACK_ROLLBACK:
+        revision.undoes_failure = stack_history.fails_with_stack(tx, history[-1])
     tx.revisions.create(revision)
     member = StackRevision.Member(service_id=new.id, revision=revision.number)
     summary = ", ".join(revision.changes)[:_MAX_SUMMARY_CHARS]
@@ -232,8 +235,7 @@ def store_stack(tx: WriteTx, stack: StackHistory) -> None:
     stack_history.mark_failures(tx, stack)
     stack_history.trim(tx, stack)
     while stack.ByteSize() > _MAX_STACK_BYTES and stack.revisions:
-        if not stack_history.drop_oldest(stack):
-            del stack.revisions[0]
+        stack_history.drop_least_needed(stack)
     for name in list(stack.removed):
         if not any(name in revision.members for revision in stack.revisions):
             del stack.removed[name]

@@ -1,7 +1,7 @@
 """Delete old revisions.
 
-A service keeps its latest revisions, the last one that worked and those that a task runs. It also
-keeps those that a revision of its stack refers to, which outlive the service.
+A service keeps its latest revisions, as many releases that worked, and those that a task runs. It
+also keeps those that a revision of its stack refers to, which outlive the service.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -10,7 +10,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.protos.revisions_pb2 import Revision, StackRevision
-from swarmd.rules.releases import deployments
+from swarmd.rules.releases import deployments, revisions
 from swarmd.rules.replicas import releases
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common import cluster_settings
@@ -29,13 +29,24 @@ def retained_specs(tx: ReadTx) -> Iterator[api.ServiceSpec]:
         yield revision.spec
 
 
+def has_worked(tx: ReadTx, revision: Revision) -> bool:
+    """Return whether neither the revision nor its deployment is known to have failed."""
+    return not (revision.failed or stack_history.fails_with_stack(tx, revision))
+
+
 def select(tx: ReadTx, history: Sequence[Revision]) -> list[Revision]:
-    """Return the revisions that an existing service retains for itself, oldest first."""
+    """Return the revisions that an existing service retains, oldest first."""
     limit = cluster_settings.read(tx).revision_history_limit
     if len(history) <= limit:
         return list(history)
     newest_first = history[::-1]
     kept = {revision.number for revision in newest_first[:limit]}
+    working = [item for item in history[:-1] if has_worked(tx, item)]
+    if records.is_proved(tx, history[-1]):  # Until then, it may fail, and displaces no release.
+        working.append(history[-1])
+    pairs = ((item.number, revisions.digest(item.spec)) for item in working)
+    kept.update(revisions.last_releases(pairs, limit))
+    kept.update(item.number for item in history if stack_history.list_containing(tx, item))
     kept.add(next((item.number for item in newest_first[1:] if not item.failed), 0))
     current = tx.tasks.find(by.service(history[-1].service_id))
     # One task of each spec version is enough.
@@ -52,15 +63,8 @@ def prune(tx: WriteTx, service_id: str) -> None:
         own = {revision.number for revision in select(tx, candidates)}
         candidates = [revision for revision in candidates if revision.number not in own]
     for revision in candidates:
-        if len(tx.events) < _MAX_CHANGES and not _is_in_stack_history(tx, revision):
+        if len(tx.events) < _MAX_CHANGES and not stack_history.list_containing(tx, revision):
             tx.revisions.delete(revision.id)
-
-
-def _is_in_stack_history(tx: ReadTx, revision: Revision) -> bool:
-    stack = tx.stack_histories.get(stack_history.history_id(stack_history.stack_of(revision.spec)))
-    member = StackRevision.Member(service_id=revision.service_id, revision=revision.number)
-    name = revision.spec.annotations.name
-    return stack is not None and any(item.members.get(name) == member for item in stack.revisions)
 
 
 def release(tx: WriteTx, deleted: Iterable[StackRevision]) -> None:

@@ -15,7 +15,7 @@ from swarmd.api import times
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory, StackRevision
 from swarmd.rules import labels, supervisor_programs
 from swarmd.rules.jobs import runs
-from swarmd.rules.releases import canaries
+from swarmd.rules.releases import canaries, revisions
 from swarmd.store import ReadTx
 from workers.manager.common import cluster_settings
 from workers.manager.common.history import service_history, verdict
@@ -24,6 +24,7 @@ MAX_GAP_SECONDS: Final = 60.0
 """The longest pause within one revision, for clients that may be making unrelated changes."""
 _MAX_BATCH_GAP_SECONDS: Final = 3_600.0  # an update waits for each group to stop
 _ID_LENGTH: Final = 25
+_ATTEMPT_REVISIONS: Final = 2  # a failure and its rollback
 _DEPLOYMENTS: Final = frozenset({RevisionNote.CREATE, RevisionNote.UPDATE})
 SERVICE_ROLLBACKS: Final = frozenset({RevisionNote.ROLLBACK, RevisionNote.AUTOMATIC_ROLLBACK})
 
@@ -99,22 +100,84 @@ def add_recovery(history: StackHistory, note: RevisionNote) -> None:
 
 
 def trim(tx: ReadTx, history: StackHistory) -> None:
-    """Delete the revisions beyond the cluster's limit."""
+    """Delete the revisions that are neither among the last ones nor the last working releases."""
     limit = cluster_settings.read(tx).revision_history_limit
-    while len(history.revisions) > limit and drop_oldest(history):
-        pass
+    kept = _releases(history, limit) | _rollback_targets(history)
+    for revision in history.revisions[:-limit]:
+        if revision.number not in kept:
+            _delete(history, revision.number)
 
 
-def drop_oldest(history: StackHistory) -> bool:
-    """Delete the oldest revision that no rollback needs, and return whether there was one."""
+def drop_least_needed(history: StackHistory) -> None:
+    """Delete one revision: the oldest failure or repetition, or else the oldest release."""
+    targets, releases = _rollback_targets(history), _releases(history, len(history.revisions))
+    # A rollback reads the last failure, to find the revision before it.
+    releases.update(item.number for item in history.revisions[-_ATTEMPT_REVISIONS:])
+    earlier = [item.number for item in history.revisions[:-1] or history.revisions]
+    _delete(history, min(earlier, key=lambda number: (number in targets, number in releases)))
+
+
+def _releases(history: StackHistory, limit: int) -> set[int]:
+    """The current revision may still fail, so it displaces no release until it has succeeded."""
+    working = [item for item in history.revisions[:-1] if not has_failed(item)]
+    working += (item for item in history.revisions[-1:] if item.outcome == StackRevision.SUCCEEDED)
+    return revisions.last_releases(map(release_of, working), limit)
+
+
+def release_of(revision: StackRevision) -> tuple[int, int]:
+    """Return the number of a revision, and that of the first revision with its specs."""
+    return revision.number, revision.repeats or revision.number
+
+
+def _rollback_targets(history: StackHistory) -> set[int]:
     earlier = history.revisions[:-1]
     succeeded = [item for item in earlier if item.outcome == StackRevision.SUCCEEDED]
-    needed = {item.number for item in (*succeeded[-1:], last_working(earlier)) if item}
-    for index, revision in enumerate(earlier):
-        if revision.number not in needed:
-            del history.revisions[index]
-            return True
-    return False
+    return {item.number for item in (*succeeded[-1:], last_working(earlier)) if item}
+
+
+def _delete(history: StackHistory, number: int) -> None:
+    index = [item.number for item in history.revisions].index(number)
+    for following in history.revisions[index + 1 : index + 2] if index else ():
+        following.replicas_before.update(history.revisions[index].replicas_before)
+    del history.revisions[index]
+
+
+def mark_repetition(tx: ReadTx, history: StackHistory) -> None:
+    """Record which working revision the last one repeats, if it is a rollback."""
+    *earlier, last = history.revisions
+    if last.note.cause in (*SERVICE_ROLLBACKS, RevisionNote.STACK_ROLLBACK):
+        # Revisions that differ only in their replica counts have the same specs.
+        earlier.sort(key=lambda item: (item.number != last.note.restored, -item.number))
+        same = (item for item in earlier if not has_failed(item) and _is_same(tx, item, last))
+        last.repeats = next((item.repeats or item.number for item in same), 0)
+
+
+def _is_same(tx: ReadTx, first: StackRevision, second: StackRevision) -> bool:
+    if set(first.members) != set(second.members):
+        return False
+    changed = (name for name, member in first.members.items() if member != second.members[name])
+    pairs = ((find_member(tx, first, name), find_member(tx, second, name)) for name in changed)
+    return all(old and new and revisions.is_same(old.spec, new.spec) for old, new in pairs)
+
+
+def find_member(tx: ReadTx, revision: StackRevision, name: str) -> Revision | None:
+    """Return the revision that a service has in a revision of its stack, if it is retained."""
+    member = revision.members.get(name)
+    return member and service_history.find(tx, member.service_id, member.revision)
+
+
+def list_containing(tx: ReadTx, revision: Revision) -> list[StackRevision]:
+    """Return the stored revisions of a service's stack that have this revision of it."""
+    stack = tx.stack_histories.get(history_id(stack_of(revision.spec))) or StackHistory()
+    member = StackRevision.Member(service_id=revision.service_id, revision=revision.number)
+    name = revision.spec.annotations.name
+    return [item for item in stack.revisions if item.members.get(name) == member]
+
+
+def fails_with_stack(tx: ReadTx, revision: Revision) -> bool:
+    """Return whether a service's revision was only ever part of failed revisions of its stack."""
+    following = tx.revisions.get(f"{revision.service_id}-{revision.number + 1}") or Revision()
+    return following.undoes_failure or set(map(has_failed, list_containing(tx, revision))) == {True}
 
 
 def mark_failures(tx: ReadTx, history: StackHistory, current: Iterable[Revision] = ()) -> None:
@@ -158,14 +221,8 @@ def read_service(tx: ReadTx, service: api.Service) -> list[Revision]:
     Another service may have caused the failure, but this one cannot be assumed to work without it.
     """
     history = service_history.read(tx, service)
-    stack = tx.stack_histories.get(history_id(stack_of(service.spec))) or StackHistory()
     for index, (revision, following) in enumerate(pairwise(list(history))):
-        member = StackRevision.Member(service_id=revision.service_id, revision=revision.number)
-        name = revision.spec.annotations.name
-        outcomes = {
-            has_failed(item) for item in stack.revisions if item.members.get(name) == member
-        }
-        if following.note.cause == RevisionNote.STACK_ROLLBACK and outcomes == {True}:
+        if following.note.cause == RevisionNote.STACK_ROLLBACK and fails_with_stack(tx, revision):
             history[index] = Revision(failed=True)
             history[index].MergeFrom(revision)
     return history

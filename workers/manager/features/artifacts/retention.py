@@ -21,6 +21,7 @@ from swarmd.store import ReadTx, Store, WriteTx
 from workers.manager.common import cluster_settings
 from workers.manager.common.history import deleted_uploads, retained_specs
 from workers.manager.common.history.essential import essential_specs
+from workers.manager.common.history.retention import has_worked
 
 
 class RetentionApi(ArtifactRetentionServicer):
@@ -76,16 +77,25 @@ async def essential_digests(tx: ReadTx) -> set[str]:
     return {item.source.digest async for item, _ in iter_cooperatively(_essential(tx)) if item}
 
 
+async def working_digests(tx: ReadTx) -> set[str]:
+    """Return the digests of the artifacts of the revisions that have not failed."""
+    revisions = iter_cooperatively(tx.revisions.find())
+    found = [artifacts.of_service(item.spec) async for item in revisions if has_worked(tx, item)]
+    return {release.source.digest for release in found if release}
+
+
 async def _spare(tx: ReadTx, present: set[str]) -> list[str]:
-    """Return what a node can get again: its copies of uploads, and then the least recently used."""
+    """Return what a node can get again: its copies of uploads, failed releases, and the oldest."""
     kept, last_used = set[str](), dict[str, float]()
     removes_images = cluster_settings.read(tx).image_cleanup
-    by_age = sorted(tx.revisions.find(), key=lambda item: times.seconds(item.note.time))
-    async for rank, revision in iter_cooperatively(enumerate(by_age, 1)):
+    ordered = sorted(tx.revisions.find(), key=lambda item: times.seconds(item.note.time))
+    working = {item.id async for item in iter_cooperatively(ordered) if has_worked(tx, item)}
+    ordered.sort(key=lambda item: item.id in working)
+    async for rank, revision in iter_cooperatively(enumerate(ordered, 1)):
         if release := artifacts.of_service(revision.spec):
             last_used[release.name] = rank
             # A URL may have changed, so its download outlasts all releases.
-            last_used[release.source.digest] = len(by_age) + rank if release.source.is_url else 0
+            last_used[release.source.digest] = len(ordered) + rank if release.source.is_url else 0
         elif removes_images:
             last_used[images.identifier(revision.spec.task.container.image)] = rank
     async for release, image in iter_cooperatively(_essential(tx)):

@@ -84,6 +84,7 @@ class UploadSpace:
         tx = self._store.view()
         essential = await retention.essential_digests(tx)
         retained = {upload.digest for upload in await retention.find_uploads(tx)}
+        working = retained & await retention.working_digests(tx)
         spare = {
             digest: length
             for digest, length in (await asyncio.to_thread(self._list_by_age)).items()
@@ -92,7 +93,7 @@ class UploadSpace:
         space = await asyncio.to_thread(DiskSpace.of, self.directory)
         gaps = (size + goal - space.free.bytes for goal in (space.target.bytes, RESERVED_BYTES))
         missing = next((gap for gap in gaps if gap <= sum(spare.values())), 0)
-        for digest in sorted(spare, key=retained.__contains__):
+        for digest in sorted(spare, key=lambda key: (key in retained, key in working)):
             if missing > 0 and await self._discard(digest):
                 missing -= spare[digest]
 

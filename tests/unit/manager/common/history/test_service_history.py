@@ -80,12 +80,13 @@ async def test_operational_changes_create_no_revision(plane):
 async def test_last_ten_revisions_are_kept_until_the_service_is_removed(plane):
     for version in range(1, 14):
         await plane.apply(spec(version=version))
-    assert list(range(4, 14)) == await numbers(plane)
-    assert 10 == len(plane.store.view().revisions)
+    # The current revision has yet to prove that it works, so it has displaced none.
+    assert list(range(3, 14)) == await numbers(plane)
+    assert 11 == len(plane.store.view().revisions)
     with pytest.raises(
-        InvalidArgumentError, match="no revision 3: its history has revisions 4 to 13"
+        InvalidArgumentError, match="no revision 2: its history has revisions 3 to 13"
     ):
-        await plane.restore(3)
+        await plane.restore(2)
     await plane.remove("web")
     assert 0 == len(plane.store.view().revisions)
 
