@@ -129,6 +129,7 @@ class Revision(_message.Message):
     UPLOAD_DELETED_FIELD_NUMBER: _builtins.int
     COMPLETED_FIELD_NUMBER: _builtins.int
     UNDOES_FAILURE_FIELD_NUMBER: _builtins.int
+    COMMIT_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """SERVICE_ID-NUMBER"""
     service_id: _builtins.str
@@ -157,6 +158,10 @@ class Revision(_message.Message):
     def changes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The names of the settings that differ from the previous revision."""
 
+    @_builtins.property
+    def commit(self) -> Global___Commit:
+        """The last commit that had this spec. It is stored when a change replaces the revision."""
+
     def __init__(
         self,
         *,
@@ -172,10 +177,11 @@ class Revision(_message.Message):
         upload_deleted: _builtins.bool = ...,
         completed: _builtins.bool = ...,
         undoes_failure: _builtins.bool = ...,
+        commit: Global___Commit | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["meta", b"meta", "note", b"note", "spec", b"spec", "spec_version", b"spec_version"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["commit", b"commit", "meta", b"meta", "note", b"note", "spec", b"spec", "spec_version", b"spec_version"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "completed", b"completed", "failed", b"failed", "id", b"id", "meta", b"meta", "note", b"note", "number", b"number", "service_id", b"service_id", "spec", b"spec", "spec_version", b"spec_version", "undoes_failure", b"undoes_failure", "upload_deleted", b"upload_deleted"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "commit", b"commit", "completed", b"completed", "failed", b"failed", "id", b"id", "meta", b"meta", "note", b"note", "number", b"number", "service_id", b"service_id", "spec", b"spec", "spec_version", b"spec_version", "undoes_failure", b"undoes_failure", "upload_deleted", b"upload_deleted"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -229,6 +235,30 @@ class StackRevision(_message.Message):
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
         _ClearFieldArgType: _TypeAlias = _typing.Literal["revision", b"revision", "service_id", b"service_id"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class CommitGroup(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        COMMIT_FIELD_NUMBER: _builtins.int
+        SERVICES_FIELD_NUMBER: _builtins.int
+        @_builtins.property
+        def commit(self) -> Global___Commit:
+            """Empty if they have none."""
+
+        @_builtins.property
+        def services(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+        def __init__(
+            self,
+            *,
+            commit: Global___Commit | None = ...,
+            services: _abc.Iterable[_builtins.str] | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["commit", b"commit"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["commit", b"commit", "services", b"services"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -301,6 +331,8 @@ class StackRevision(_message.Message):
     AFTER_FAILURE_FIELD_NUMBER: _builtins.int
     REPLICAS_BEFORE_FIELD_NUMBER: _builtins.int
     REPEATS_FIELD_NUMBER: _builtins.int
+    COMMIT_FIELD_NUMBER: _builtins.int
+    OTHER_COMMITS_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     outcome: Global___StackRevision.Outcome.ValueType
     after_failure: _builtins.bool
@@ -327,6 +359,14 @@ class StackRevision(_message.Message):
         declared before.
         """
 
+    @_builtins.property
+    def commit(self) -> Global___Commit:
+        """The commit of the members that are not in `other_commits`. A deployment that adds no revision
+        replaces it.
+        """
+
+    @_builtins.property
+    def other_commits(self) -> _containers.RepeatedCompositeFieldContainer[Global___StackRevision.CommitGroup]: ...
     def __init__(
         self,
         *,
@@ -338,10 +378,12 @@ class StackRevision(_message.Message):
         after_failure: _builtins.bool = ...,
         replicas_before: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         repeats: _builtins.int = ...,
+        commit: Global___Commit | None = ...,
+        other_commits: _abc.Iterable[Global___StackRevision.CommitGroup] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["note", b"note"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["commit", b"commit", "note", b"note"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_failure", b"after_failure", "changes", b"changes", "members", b"members", "note", b"note", "number", b"number", "outcome", b"outcome", "repeats", b"repeats", "replicas_before", b"replicas_before"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_failure", b"after_failure", "changes", b"changes", "commit", b"commit", "members", b"members", "note", b"note", "number", b"number", "other_commits", b"other_commits", "outcome", b"outcome", "repeats", b"repeats", "replicas_before", b"replicas_before"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -409,6 +451,35 @@ class StackHistory(_message.Message):
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     @_typing.final
+    class Source(_message.Message):
+        """The commit of a deployment, for the revisions that it has yet to add."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        DEPLOYMENT_ID_FIELD_NUMBER: _builtins.int
+        COMMIT_FIELD_NUMBER: _builtins.int
+        MATCHING_FIELD_NUMBER: _builtins.int
+        deployment_id: _builtins.str
+        @_builtins.property
+        def commit(self) -> Global___Commit: ...
+        @_builtins.property
+        def matching(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+            """The services that already had the specs in its files when it began."""
+
+        def __init__(
+            self,
+            *,
+            deployment_id: _builtins.str = ...,
+            commit: Global___Commit | None = ...,
+            matching: _abc.Iterable[_builtins.str] | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["commit", b"commit"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["commit", b"commit", "deployment_id", b"deployment_id", "matching", b"matching"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
     class RemovedEntry(_message.Message):
         DESCRIPTOR: _descriptor.Descriptor
 
@@ -459,6 +530,7 @@ class StackHistory(_message.Message):
     FILE_CHOICES_FIELD_NUMBER: _builtins.int
     REJECTED_FIELD_NUMBER: _builtins.int
     EARLIER_DIRECTORIES_FIELD_NUMBER: _builtins.int
+    SOURCE_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """Derived from the name."""
     name: _builtins.str
@@ -488,6 +560,8 @@ class StackHistory(_message.Message):
     def earlier_directories(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The first and the most recent of the directories before `directory`."""
 
+    @_builtins.property
+    def source(self) -> Global___StackHistory.Source: ...
     def __init__(
         self,
         *,
@@ -501,10 +575,11 @@ class StackHistory(_message.Message):
         file_choices: Global___FileChoices | None = ...,
         rejected: _abc.Mapping[_builtins.str, _builtins.bytes] | None = ...,
         earlier_directories: _abc.Iterable[_builtins.str] | None = ...,
+        source: Global___StackHistory.Source | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["file_choices", b"file_choices", "meta", b"meta"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["file_choices", b"file_choices", "meta", b"meta", "source", b"source"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "earlier_directories", b"earlier_directories", "file_choices", b"file_choices", "id", b"id", "meta", b"meta", "name", b"name", "rejected", b"rejected", "removed", b"removed", "retired_secrets", b"retired_secrets", "revisions", b"revisions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "earlier_directories", b"earlier_directories", "file_choices", b"file_choices", "id", b"id", "meta", b"meta", "name", b"name", "rejected", b"rejected", "removed", b"removed", "retired_secrets", b"retired_secrets", "revisions", b"revisions", "source", b"source"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

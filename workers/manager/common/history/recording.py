@@ -12,10 +12,16 @@ from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory
 from swarmd.rules import supervisor_programs
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import dependencies, stopping
-from swarmd.rules.releases import canaries, revisions
+from swarmd.rules.releases import canaries, commits, revisions
 from swarmd.store import ReadTx, WriteTx, by
 from swarmd.store.transaction import MAX_BYTES
-from workers.manager.common.history import retention, service_history, stack_history, verdict
+from workers.manager.common.history import (
+    retention,
+    service_history,
+    sources,
+    stack_history,
+    verdict,
+)
 from workers.manager.common.placement import affinity, exclusive
 
 _MAX_STACK_BYTES: Final = 256 << 10
@@ -72,6 +78,7 @@ def batch(tx: WriteTx) -> Iterator[_Batch]:
         _open_batch.reset(token)
     for stack in current.stacks.values():
         stack_history.mark_repetition(tx, stack)
+        sources.complete(tx, stack)
         store_stack(tx, stack)
     for service_id in current.service_ids:
         retention.prune(tx, service_id)
@@ -122,6 +129,8 @@ def _add_revision(
     for stack in stacks:
         if stack.name == stack_history.stack_of(new.spec):
             stack_history.add_change(stack, new.spec.annotations.name, member, summary, note)
+            commit = sources.after_change(history, revision)
+            commits.assign(stack.revisions[-1], new.spec.annotations.name, commit)
         else:
             stack_history.add_change(stack, new.spec.annotations.name, None, "removed", note)
         _remember_rejected(stack, new.spec, revisions.digest(old.spec), note)
@@ -187,10 +196,12 @@ def _store_current(
         tx.revisions.create(current)
     is_undone = note.cause == RevisionNote.AUTOMATIC_ROLLBACK
     failed = is_undone or verdict.is_bad(tx, service, times.seconds(note.time), successor)
-    completed = _has_completed(tx, service)
-    if failed or completed:
+    completed, commit = _has_completed(tx, service), stack_history.current_commit(tx, current)
+    if failed or completed or commit.id:
         history[-1] = tx.revisions.copy(current.id)
         history[-1].MergeFrom(Revision(failed=failed, completed=completed))
+        if commit.id:
+            history[-1].commit.CopyFrom(commit)
         tx.revisions.update(history[-1])
     return history
 

@@ -12,10 +12,16 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackHistory, StackRevision
+from swarmd.api.protos.revisions_pb2 import (
+    Commit,
+    Revision,
+    RevisionNote,
+    StackHistory,
+    StackRevision,
+)
 from swarmd.rules import labels, supervisor_programs
 from swarmd.rules.jobs import runs
-from swarmd.rules.releases import canaries, revisions
+from swarmd.rules.releases import canaries, commits, revisions
 from swarmd.store import ReadTx
 from workers.manager.common import cluster_settings
 from workers.manager.common.history import service_history, verdict
@@ -25,7 +31,7 @@ MAX_GAP_SECONDS: Final = 60.0
 _MAX_BATCH_GAP_SECONDS: Final = 3_600.0  # an update waits for each group to stop
 _ID_LENGTH: Final = 25
 _ATTEMPT_REVISIONS: Final = 2  # a failure and its rollback
-_DEPLOYMENTS: Final = frozenset({RevisionNote.CREATE, RevisionNote.UPDATE})
+DEPLOYMENTS: Final = frozenset({RevisionNote.CREATE, RevisionNote.UPDATE})
 SERVICE_ROLLBACKS: Final = frozenset({RevisionNote.ROLLBACK, RevisionNote.AUTOMATIC_ROLLBACK})
 
 
@@ -82,21 +88,34 @@ def add_change(
             last.note.origin.CopyFrom(note.origin)
             last.outcome = last.outcome if has_failed(last) else StackRevision.UNKNOWN
     else:
-        last = history.revisions.add(number=last.number + 1, members=last.members, note=note)
+        last = _add_revision(history, last, note)
         if note.cause != RevisionNote.STACK_ROLLBACK:
             last.note.ClearField("restored")  # it is the number of a service's revision
     last.changes[service_name] = summary
+    is_new = service_name not in last.members
     if member is not None:
         last.members[service_name].CopyFrom(member)
-    elif service_name in last.members:
+    elif not is_new:
         del last.members[service_name]
+    if is_new or member is None:
+        commits.assign(last, service_name, Commit())
+
+
+def _add_revision(history: StackHistory, last: StackRevision, note: RevisionNote) -> StackRevision:
+    return history.revisions.add(
+        number=last.number + 1,
+        members=last.members,
+        note=note,
+        commit=last.commit if last.commit.id else None,
+        other_commits=last.other_commits,
+    )
 
 
 def add_recovery(history: StackHistory, note: RevisionNote) -> None:
     """Add a revision with the services of the last one, which failed but works now."""
     last = history.revisions[-1]
     changes = dict.fromkeys(last.changes, f"as in revision {last.number}")
-    history.revisions.add(number=last.number + 1, members=last.members, note=note, changes=changes)
+    _add_revision(history, last, note).changes.update(changes)
 
 
 def trim(tx: ReadTx, history: StackHistory) -> None:
@@ -225,7 +244,20 @@ def read_service(tx: ReadTx, service: api.Service) -> list[Revision]:
         if following.note.cause == RevisionNote.STACK_ROLLBACK and fails_with_stack(tx, revision):
             history[index] = Revision(failed=True)
             history[index].MergeFrom(revision)
+    if (commit := current_commit(tx, current := history[-1])).id:
+        history[-1] = Revision(commit=commit)
+        history[-1].MergeFrom(current)
     return history
+
+
+def current_commit(tx: ReadTx, current: Revision) -> Commit:
+    """Return the commit of a service's current revision. It is empty if there is none."""
+    stack = tx.stack_histories.get(history_id(stack_of(current.spec))) or StackHistory()
+    name = current.spec.annotations.name
+    member = StackRevision.Member(service_id=current.service_id, revision=current.number)
+    if stack.revisions and stack.revisions[-1].members.get(name) == member:
+        return commits.of_member(stack.revisions[-1], name)
+    return Commit()
 
 
 def canary_starts(history: StackHistory, current: Iterable[api.Service]) -> list[StackRevision]:
@@ -257,7 +289,7 @@ def _continues(last: StackRevision, service_name: str, note: RevisionNote) -> bo
     """Return whether a change is part of the operation that made the last revision."""
     causes = {last.note.cause, note.cause}
     gap = times.seconds(note.time) - times.seconds(last.note.time)
-    if len(causes) > 1 and not causes <= _DEPLOYMENTS:
+    if len(causes) > 1 and not causes <= DEPLOYMENTS:
         return False
     if note.cause == RevisionNote.STACK_ROLLBACK and note.restored != last.note.restored:
         return False  # It undoes a rollback that has failed.
