@@ -33,6 +33,7 @@ from workers.manager.common.history import (
     recording,
     secret_rotation,
     service_history,
+    sources,
     stack_history,
 )
 from workers.manager.common.placement import exclusive, unfinished_updates
@@ -221,7 +222,9 @@ class Plan:
     def _record_source(self) -> None:
         request, history = self.request, stack_history.read(self.tx, self.request.subject)
         has_choices = request.HasField("file_choices")
-        if history.revisions and (has_choices or history.directory != request.directory):
+        has_commit = sources.begin(self.tx, history, self.deployment, self.specs)
+        is_new = has_choices or history.directory != request.directory
+        if has_commit or (history.revisions and is_new):
             earlier = history.earlier_directories
             if history.directory not in ("", request.directory, *earlier):
                 earlier.append(history.directory)
