@@ -1,14 +1,13 @@
 """Find the files of a local artifact that Git ignores, such as a developer's `.env`."""
 
-import contextlib
 import functools
 import os
-import pwd
-import subprocess
+import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
+from swarmd.features import git
 from swarmd.features.artifacts.ignore_patterns import Patterns
 
 _GIT_FILE: Final = ".gitignore"
@@ -22,8 +21,8 @@ def find(root: Path, files: Sequence[str], own: Patterns) -> dict[str, str]:
 
     A `!` pattern in `own` confirms that a path is meant to be shipped.
     """
-    listed = _ask_git(root)
-    is_ignored = _read_files(root, files, _top(root)) if listed is None else listed.__contains__
+    listed, top = _ask_git(root), git.find_top(root) or root
+    is_ignored = _read_files(root, files, top) if listed is None else listed.__contains__
     if "./" in (listed or ()) or all(any(map(is_ignored, _lineage(file))) for file in files):
         is_ignored = _read_files(root, files, root)  # a build directory inside a repository
     found = {}
@@ -51,40 +50,12 @@ def _decide(patterns: Patterns, path: str) -> bool | None:
 
 def _ask_git(root: Path) -> set[str] | None:
     """Return the ignored paths. Only Git knows the tracked files and the user's own patterns."""
-    command = ("git", "-c", "core.fsmonitor=", "ls-files", "-z", "--others", "--ignored")
+    options = ("-z", "--others", "--ignored", "--exclude-standard", "--directory")
     try:
-        output = subprocess.check_output(  # noqa: S603 - fixed arguments
-            [*command, "--exclude-standard", "--directory"],
-            cwd=root,
-            stdin=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            timeout=_GIT_SECONDS,
-            **_as_owner(root),
-        )
-    except (OSError, subprocess.SubprocessError):
+        output = git.run(root, time.monotonic() + _GIT_SECONDS, "ls-files", *options)
+    except git.GitError:
         return None
     return set(os.fsdecode(output).split("\0"))
-
-
-def _as_owner(root: Path) -> dict[str, Any]:
-    """Return the arguments with which root runs Git as the directory's owner.
-
-    Git refuses another user's repository, and finds that user's own patterns through $HOME.
-    """
-    info = root.stat()
-    if os.geteuid() or not info.st_uid:
-        return {}
-    home, group = "/", info.st_gid
-    with contextlib.suppress(KeyError):
-        entry = pwd.getpwuid(info.st_uid)
-        home, group = entry.pw_dir, entry.pw_gid
-    environment = {"PATH": os.environ.get("PATH", os.defpath), "HOME": home}
-    return {"user": info.st_uid, "group": group, "extra_groups": (), "env": environment}
-
-
-def _top(root: Path) -> Path:
-    """Return the top of the checkout that contains the directory, or else the directory."""
-    return next((path for path in (root, *root.parents) if os.path.lexists(path / ".git")), root)
 
 
 def _read_files(root: Path, files: Sequence[str], top: Path) -> Callable[[str], bool]:
