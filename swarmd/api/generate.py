@@ -21,6 +21,7 @@ _JSON_CLASSES = {
     "docker.swarmkit.v1.Service.Origin": "Origin",
     "docker.swarmkit.v1.Service": "Service",
     "docker.swarmkit.v1.Task.Failure": "Failure",
+    "swarmd.v1.Commit": "Commit",
     "swarmd.v1.ReplicaState": "ReplicaState",
     "swarmd.v1.ServiceState": "ServiceState",
     "swarmd.v1.JournalEntry.Task": "JournalTask",

@@ -63,6 +63,12 @@ class Failure(Message):
     has_output: bool = False
 
 
+class Commit(Message):
+    id: str = ""
+    subject: str = ""
+    is_dirty: bool = False
+
+
 class ReplicaState(Message):
     slot: int = 0
     task_id: str = ""
@@ -92,7 +98,8 @@ class ServiceState(Message):
     revision: int = 0
     other_releases: Mapping[str, int] = {}
     replicas: Sequence[ReplicaState] = ()
-    _nested = dict(last_failure=Failure, first_failure=Failure, replicas=ReplicaState)
+    commit: Commit = Commit()
+    _nested = dict(last_failure=Failure, first_failure=Failure, replicas=ReplicaState, commit=Commit)
 
 
 class JournalTask(Message):
@@ -295,9 +302,10 @@ class Deployment(Message):
     scope: Sequence[str] = ()
     new_data: Sequence[str] = ()
     removed_stacks: Sequence[str] = ()
+    commit: Commit = Commit()
     next_step: int = 0
     session: str = ""
-    _nested = dict(meta=Meta, origin=Origin, failures=DeploymentFailure, members=Member, rollback_members=Member)
+    _nested = dict(meta=Meta, origin=Origin, failures=DeploymentFailure, members=Member, rollback_members=Member, commit=Commit)
 
 
 class Progress(Message):

@@ -9,6 +9,7 @@ import pytest
 from swarmd import api
 from swarmd.rules.labels import STACK
 from tests.integration.deployments.stacks import ctl, write_release
+from tests.support.checkouts import commit_all
 from tests.support.nodes.cluster import RealNode
 from tests.support.objects import builders
 from tests.support.servers.browser import Browser, browser, skip_reason
@@ -119,6 +120,19 @@ def test_rollback_buttons_name_their_target_and_skip_a_failed_release(node, page
     page.run("document.querySelector('#confirm').click()")
     wait_text(page, card("shop"), ".latest", r"\(?dashboard.* succeeded$")
     assert "rollback to 1" in ctl(node, "stack history shop").stdout
+
+
+def test_release_shows_its_commit_as_text(node, page, tmp_path):
+    command = f"{write_release(tmp_path, 1)} shop"
+    commit_id = commit_all(tmp_path, "Add <b>bold</b> text")
+    ctl(node, command)
+    expected = f"{commit_id[:7]} Add <b>bold</b> text"
+    wait_text(page, card("shop"), ".latest", "succeeded$")
+    page.run(f"{card('shop')}.querySelector('summary').click()")
+    wait_text(page, card("shop"), ".history li", f"commit {expected}")
+    page.run(f"{row('shop_web')}.querySelector('button').click()")
+    wait_text(page, "document", "#summary", rf"Commit\s*{expected}")
+    assert not page.run("document.querySelector('.history b, #summary b')")
 
 
 def test_scheduled_job_shows_its_last_and_next_run(node, page, tmp_path):

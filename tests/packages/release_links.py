@@ -61,6 +61,21 @@ def running(server, days):
     return server.check(f"pgrep -f 'sleep {days}d$' | xargs -I PID readlink /proc/PID/cwd")
 
 
+def test_sudo_runs_the_filters_of_a_checkout_as_its_owner(server):
+    release(server, "repo", 1, days=8)
+    server.check("apt install git; chown -R deploy: /srv/repo")
+    commit = "git -c user.name=a -c user.email=a@example.com commit -m 'Open the shop'"
+    probe = "git config filter.probe.clean 'id -un >>/tmp/filter-users; cat'"
+    attributes = "echo '* filter=probe' >.git/info/attributes; touch -d @1 compose.yml"
+    run(server, "repo", f"set -e; git init; git add .; {commit}; {probe}; {attributes}")
+    run(server, "repo", "sudo swarmd deploy")
+    assert set(server.check("cat /tmp/filter-users").split()) == {"deploy"}
+    assert server.check("find /srv/repo ! -user deploy") == ""
+    short_id = run(server, "repo", "git rev-parse --short=7 HEAD")
+    assert f"Commit {short_id} Open the shop" in run(server, "repo", "sudo swarmd status repo")
+    run(server, "repo", "sudo swarmctl stack rm repo")
+
+
 def test_started_program_follows_the_link(server):
     release(server, "site", 1, days=1)
     assert "Warning" not in run(server, "site", "sudo swarmd start site -- sleep 1d")

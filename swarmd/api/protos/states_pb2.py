@@ -24,9 +24,10 @@ _sym_db = _symbol_database.Default()
 
 from swarmd.api.protos import objects_pb2 as swarmd_dot_api_dot_protos_dot_objects__pb2
 from swarmd.api.protos import plugin_pb2 as swarmd_dot_api_dot_protos_dot_plugin__pb2
+from swarmd.api.protos import revisions_pb2 as swarmd_dot_api_dot_protos_dot_revisions__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eswarmd/api/protos/states.proto\x12\tswarmd.v1\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\"\x9a\x01\n\x0cReplicaState\x12\x0c\n\x04slot\x18\x01 \x01(\x04\x12\x0f\n\x07task_id\x18\x02 \x01(\t\x12\r\n\x05state\x18\x03 \x01(\t\x12\x0e\n\x06reason\x18\x04 \x01(\t\x12\x12\n\nis_working\x18\x05 \x01(\x08\x12\x13\n\x0bhas_problem\x18\x06 \x01(\x08\x12\x12\n\nis_serving\x18\x07 \x01(\x08\x12\x0f\n\x07release\x18\x08 \x01(\t\"\x97\x04\n\x0cServiceState\x12\x12\n\nservice_id\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\r\n\x05state\x18\x03 \x01(\t\x12\x0e\n\x06reason\x18\x04 \x01(\t\x12\x13\n\x0bhas_problem\x18\x05 \x01(\x08\x12\x14\n\x0chas_schedule\x18\x06 \x01(\x08\x12\x0f\n\x07running\x18\x07 \x01(\x04\x12\x0f\n\x07\x64\x65sired\x18\x08 \x01(\x04\x12\x0f\n\x07updated\x18\t \x01(\x04\x12\x10\n\x08restarts\x18\n \x01(\x04\x12\x36\n\x0clast_failure\x18\x0b \x01(\x0b\x32 .docker.swarmkit.v1.Task.Failure\x12\x37\n\rfirst_failure\x18\x0c \x01(\x0b\x32 .docker.swarmkit.v1.Task.Failure\x12\x15\n\rnext_start_at\x18\r \x01(\x01\x12\x17\n\x0f\x64\x65pendency_wait\x18\x0e \x01(\t\x12\x10\n\x08revision\x18\x0f \x01(\x04\x12\x42\n\x0eother_releases\x18\x10 \x03(\x0b\x32*.swarmd.v1.ServiceState.OtherReleasesEntry\x12)\n\x08replicas\x18\x11 \x03(\x0b\x32\x17.swarmd.v1.ReplicaState\x1a\x34\n\x12OtherReleasesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"O\n\x11ListStatesRequest\x12\x13\n\x0bservice_ids\x18\x01 \x03(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x14\n\x0cmax_replicas\x18\x03 \x01(\r\"=\n\x12ListStatesResponse\x12\'\n\x06states\x18\x01 \x03(\x0b\x32\x17.swarmd.v1.ServiceState\"\xd1\x01\n\rServiceRecord\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x0e\n\x06\x66ormat\x18\x03 \x01(\r\x12\x18\n\x10working_revision\x18\x04 \x01(\x04\x12\x36\n\x0clast_failure\x18\x05 \x01(\x0b\x32 .docker.swarmkit.v1.Task.Failure\x12\x16\n\x0eworking_digest\x18\x06 \x01(\x0c\x12\x12\n\nworking_at\x18\x07 \x01(\x01\x32h\n\x06States\x12^\n\nListStates\x12\x1c.swarmd.v1.ListStatesRequest\x1a\x1d.swarmd.v1.ListStatesResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eswarmd/api/protos/states.proto\x12\tswarmd.v1\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\x1a!swarmd/api/protos/revisions.proto\"\x9a\x01\n\x0cReplicaState\x12\x0c\n\x04slot\x18\x01 \x01(\x04\x12\x0f\n\x07task_id\x18\x02 \x01(\t\x12\r\n\x05state\x18\x03 \x01(\t\x12\x0e\n\x06reason\x18\x04 \x01(\t\x12\x12\n\nis_working\x18\x05 \x01(\x08\x12\x13\n\x0bhas_problem\x18\x06 \x01(\x08\x12\x12\n\nis_serving\x18\x07 \x01(\x08\x12\x0f\n\x07release\x18\x08 \x01(\t\"\xba\x04\n\x0cServiceState\x12\x12\n\nservice_id\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\r\n\x05state\x18\x03 \x01(\t\x12\x0e\n\x06reason\x18\x04 \x01(\t\x12\x13\n\x0bhas_problem\x18\x05 \x01(\x08\x12\x14\n\x0chas_schedule\x18\x06 \x01(\x08\x12\x0f\n\x07running\x18\x07 \x01(\x04\x12\x0f\n\x07\x64\x65sired\x18\x08 \x01(\x04\x12\x0f\n\x07updated\x18\t \x01(\x04\x12\x10\n\x08restarts\x18\n \x01(\x04\x12\x36\n\x0clast_failure\x18\x0b \x01(\x0b\x32 .docker.swarmkit.v1.Task.Failure\x12\x37\n\rfirst_failure\x18\x0c \x01(\x0b\x32 .docker.swarmkit.v1.Task.Failure\x12\x15\n\rnext_start_at\x18\r \x01(\x01\x12\x17\n\x0f\x64\x65pendency_wait\x18\x0e \x01(\t\x12\x10\n\x08revision\x18\x0f \x01(\x04\x12\x42\n\x0eother_releases\x18\x10 \x03(\x0b\x32*.swarmd.v1.ServiceState.OtherReleasesEntry\x12)\n\x08replicas\x18\x11 \x03(\x0b\x32\x17.swarmd.v1.ReplicaState\x12!\n\x06\x63ommit\x18\x12 \x01(\x0b\x32\x11.swarmd.v1.Commit\x1a\x34\n\x12OtherReleasesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"O\n\x11ListStatesRequest\x12\x13\n\x0bservice_ids\x18\x01 \x03(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x14\n\x0cmax_replicas\x18\x03 \x01(\r\"=\n\x12ListStatesResponse\x12\'\n\x06states\x18\x01 \x03(\x0b\x32\x17.swarmd.v1.ServiceState\"\xd1\x01\n\rServiceRecord\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x0e\n\x06\x66ormat\x18\x03 \x01(\r\x12\x18\n\x10working_revision\x18\x04 \x01(\x04\x12\x36\n\x0clast_failure\x18\x05 \x01(\x0b\x32 .docker.swarmkit.v1.Task.Failure\x12\x16\n\x0eworking_digest\x18\x06 \x01(\x0c\x12\x12\n\nworking_at\x18\x07 \x01(\x01\x32h\n\x06States\x12^\n\nListStates\x12\x1c.swarmd.v1.ListStatesRequest\x1a\x1d.swarmd.v1.ListStatesResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -37,18 +38,18 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SERVICESTATE_OTHERRELEASESENTRY']._serialized_options = b'8\001'
   _globals['_STATES'].methods_by_name['ListStates']._loaded_options = None
   _globals['_STATES'].methods_by_name['ListStates']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
-  _globals['_REPLICASTATE']._serialized_start=111
-  _globals['_REPLICASTATE']._serialized_end=265
-  _globals['_SERVICESTATE']._serialized_start=268
-  _globals['_SERVICESTATE']._serialized_end=803
-  _globals['_SERVICESTATE_OTHERRELEASESENTRY']._serialized_start=751
-  _globals['_SERVICESTATE_OTHERRELEASESENTRY']._serialized_end=803
-  _globals['_LISTSTATESREQUEST']._serialized_start=805
-  _globals['_LISTSTATESREQUEST']._serialized_end=884
-  _globals['_LISTSTATESRESPONSE']._serialized_start=886
-  _globals['_LISTSTATESRESPONSE']._serialized_end=947
-  _globals['_SERVICERECORD']._serialized_start=950
-  _globals['_SERVICERECORD']._serialized_end=1159
-  _globals['_STATES']._serialized_start=1161
-  _globals['_STATES']._serialized_end=1265
+  _globals['_REPLICASTATE']._serialized_start=146
+  _globals['_REPLICASTATE']._serialized_end=300
+  _globals['_SERVICESTATE']._serialized_start=303
+  _globals['_SERVICESTATE']._serialized_end=873
+  _globals['_SERVICESTATE_OTHERRELEASESENTRY']._serialized_start=821
+  _globals['_SERVICESTATE_OTHERRELEASESENTRY']._serialized_end=873
+  _globals['_LISTSTATESREQUEST']._serialized_start=875
+  _globals['_LISTSTATESREQUEST']._serialized_end=954
+  _globals['_LISTSTATESRESPONSE']._serialized_start=956
+  _globals['_LISTSTATESRESPONSE']._serialized_end=1017
+  _globals['_SERVICERECORD']._serialized_start=1020
+  _globals['_SERVICERECORD']._serialized_end=1229
+  _globals['_STATES']._serialized_start=1231
+  _globals['_STATES']._serialized_end=1335
 # @@protoc_insertion_point(module_scope)

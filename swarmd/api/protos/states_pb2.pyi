@@ -8,6 +8,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from swarmd.api.protos import objects_pb2 as _objects_pb2
+from swarmd.api.protos import revisions_pb2 as _revisions_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -102,6 +103,7 @@ class ServiceState(_message.Message):
     REVISION_FIELD_NUMBER: _builtins.int
     OTHER_RELEASES_FIELD_NUMBER: _builtins.int
     REPLICAS_FIELD_NUMBER: _builtins.int
+    COMMIT_FIELD_NUMBER: _builtins.int
     service_id: _builtins.str
     name: _builtins.str
     state: _builtins.str
@@ -133,6 +135,10 @@ class ServiceState(_message.Message):
     def replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicaState]:
         """The replicas that are not running normally, or have another release."""
 
+    @_builtins.property
+    def commit(self) -> _revisions_pb2.Commit:
+        """The commit of `revision`, if it has one."""
+
     def __init__(
         self,
         *,
@@ -153,10 +159,11 @@ class ServiceState(_message.Message):
         revision: _builtins.int = ...,
         other_releases: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         replicas: _abc.Iterable[Global___ReplicaState] | None = ...,
+        commit: _revisions_pb2.Commit | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["first_failure", b"first_failure", "last_failure", b"last_failure"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["commit", b"commit", "first_failure", b"first_failure", "last_failure", b"last_failure"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["dependency_wait", b"dependency_wait", "desired", b"desired", "first_failure", b"first_failure", "has_problem", b"has_problem", "has_schedule", b"has_schedule", "last_failure", b"last_failure", "name", b"name", "next_start_at", b"next_start_at", "other_releases", b"other_releases", "reason", b"reason", "replicas", b"replicas", "restarts", b"restarts", "revision", b"revision", "running", b"running", "service_id", b"service_id", "state", b"state", "updated", b"updated"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit", b"commit", "dependency_wait", b"dependency_wait", "desired", b"desired", "first_failure", b"first_failure", "has_problem", b"has_problem", "has_schedule", b"has_schedule", "last_failure", b"last_failure", "name", b"name", "next_start_at", b"next_start_at", "other_releases", b"other_releases", "reason", b"reason", "replicas", b"replicas", "restarts", b"restarts", "revision", b"revision", "running", b"running", "service_id", b"service_id", "state", b"state", "updated", b"updated"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -31,6 +31,7 @@ from swarmd.ctl.rollout.advice import check_listen_addresses, describe_failures
 from swarmd.ctl.views import events, explanations, states
 from swarmd.ctl.views.condition import get_condition, usage_section
 from swarmd.errors import InvalidArgumentError, NotFoundError
+from swarmd.rules.display import commits
 from swarmd.rules.lifecycle import breakers
 from swarmd.rules.program_names import Match
 from swarmd.rules.replicas import failures
@@ -155,6 +156,7 @@ async def _explain_stack(
     service_ids = [service.id for service in match.services]
     current = await states.get_states(control, service_ids)
     show_details({state.name: states.describe(state) for state in current})
+    _show_lines("Commit", list(commits.describe_all(current)))
     await events.show(control, service_ids, period, stack=match.name)
 
 

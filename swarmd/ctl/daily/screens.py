@@ -10,6 +10,7 @@ from swarmd.ctl.json_messages import Details, Program
 from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_lines, table_lines, wrap_text
 from swarmd.ctl.output.table import Colored
+from swarmd.rules.display import commits
 
 _OUTPUT_LINES: Final = 8
 _SCREEN_LINES: Final = 22
@@ -60,6 +61,15 @@ def show_table(programs: Sequence[Program]) -> None:
                 notes=[wrap_text(_cause(item), "  ", max_lines=2) for item in ordered],
             ),
         )
+
+
+def show_commits(programs: Sequence[Program]) -> None:
+    """Print the commits of the programs below their table."""
+    lines = []
+    for index, text in enumerate(commits.describe_all([item.state for item in programs])):
+        lines += wrap_text(text, f"{'' if index else 'Commit':<10}")
+    if lines:
+        echo_lines("", *lines)
 
 
 def _row(program: Program) -> tuple[str, ...]:
@@ -146,6 +156,7 @@ def _facts(program: Program) -> Iterator[tuple[str, str]]:
     yield "Ports", "; ".join(filter(None, (", ".join(map(str, details.ports)), unpublished)))
     release = f"{details.release}, deployed at {words.clock(details.deployed_at)}"
     yield "Release", f"{release} by {details.author}" if details.author else release
+    yield "Commit", commits.describe(state.commit)
     for name, count in sorted(state.other_releases.items()):
         yield "", f"{words.counted(count, 'replica')} still on {name}"
     if state.other_releases and state.dependency_wait:

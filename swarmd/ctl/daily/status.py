@@ -25,6 +25,7 @@ from swarmd.ctl.output.render import echo_wrapped, warn_wrapped
 from swarmd.ctl.output.table import printable_text
 from swarmd.ctl.settings import current_settings
 from swarmd.errors import ExitStatus, UnavailableError
+from swarmd.rules.display import commits
 
 _WATCH_SECONDS: Final = 1.0
 _MAX_DOMAIN_ERRORS: Final = 3
@@ -154,6 +155,8 @@ class Answer:
                 "restarts": program.state.restarts,
                 "stack": program.stack,
                 "has_problem": program.state.has_problem,
+                "commit": commits.to_json(program.state.commit),
+                "other_releases": dict(program.state.other_releases),
             }
             for program in sorted(self.programs, key=lambda program: program.state.name)
         ]
@@ -173,6 +176,8 @@ class Answer:
         else:
             echo_wrapped(self.verdict)
             screens.show_table(self.programs)
+            if is_named:
+                screens.show_commits(self.programs)
         if self.warnings:
             click.echo()
         for warning in dict.fromkeys(self.warnings):

@@ -8,6 +8,7 @@ from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.formats import show_list
 from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable
+from swarmd.rules.display import commits
 from swarmd.rules.releases.spec_diff import Difference, describe
 
 _TITLES: Final = {
@@ -17,6 +18,9 @@ _TITLES: Final = {
     "Author": "BY",
     "Action": "ACTION",
     "Outcome": "OUTCOME",
+    "Commit": "COMMIT",
+    "CommitID": "COMMIT ID",
+    "Subject": "SUBJECT",
     "Changes": "CHANGES",
 }
 _ACTIONS: Final = {
@@ -39,11 +43,17 @@ def show_history(output_format: str, response: Any, changes: Sequence[str]) -> N
             "Author": describe_author(revision.note),
             "Action": describe_action(revision.note),
             "Outcome": _describe_outcome(revision),
+            "Commit": _describe_commit(revision),
+            "CommitID": revision.commit.id,
+            "Subject": revision.commit.subject,
             "Changes": description,
         }
         for revision, description in zip(response.revisions, changes, strict=True)
     ]
-    columns = [name for name in _TITLES if name != "Time"]
+    for row in rows:
+        if row["Subject"] and output_format == "table":  # Only the last column is wrapped.
+            row["Changes"] = f'"{row["Subject"]}"; {row["Changes"]}'
+    columns = [name for name in _TITLES if name not in ("Time", "CommitID", "Subject")]
     show_list(
         output_format,
         _TITLES,
@@ -65,6 +75,12 @@ def _describe_outcome(revision: Revision | StackRevision) -> str:
     if isinstance(revision, Revision):
         return "failed" if revision.failed else ""
     return StackRevision.Outcome.Name(revision.outcome).lower() if revision.outcome else ""
+
+
+def _describe_commit(revision: Revision | StackRevision) -> str:
+    text = commits.abbreviate(revision.commit)
+    is_mixed = isinstance(revision, StackRevision) and revision.other_commits
+    return f"{text} (partly)" if text and is_mixed else text
 
 
 def describe_author(note: RevisionNote) -> str:

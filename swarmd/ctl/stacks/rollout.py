@@ -1,6 +1,8 @@
 """Deploy a stack whose files have been read, or show what that would do."""
 
+import asyncio
 from collections.abc import Container, Sequence
+from pathlib import Path
 
 import click
 
@@ -23,6 +25,7 @@ from swarmd.ctl.rollout.urls import show_urls
 from swarmd.ctl.stacks import attempts, new_programs
 from swarmd.ctl.stacks.deploy import DeploySettings, network_warnings, prepare
 from swarmd.ctl.stacks.dry_run import describe_deployment, list_differences
+from swarmd.features import git
 from swarmd.rules.settings import cluster_warnings
 
 
@@ -51,6 +54,7 @@ async def run(
     async def add_specs(request: StartDeploymentRequest) -> None:
         attempts.remember(control.settings, desired.name, request.id)
         specs = await prepare(control, desired, settings, options.report)
+        await _add_commit(request)
         existing = await list_stack_objects(control, "service", desired.name)
         options.differences.update(await list_differences(control, desired, specs, existing))
         added = {name: spec for name, spec in specs.items() if name not in existing}
@@ -70,6 +74,18 @@ async def run(
             control, desired.services.values(), options.timeout_seconds, quiet=options.quiet
         )
     return status
+
+
+async def _add_commit(request: StartDeploymentRequest) -> None:
+    """Add the commit of the files that were just packed. It can change while a deployment waits."""
+    request.ClearField("commit")
+    if not request.directory:
+        return
+    try:
+        if commit := await asyncio.to_thread(git.read_commit, Path(request.directory)):
+            request.commit.CopyFrom(commit)
+    except git.GitError as error:
+        warn(printable(f"this release gets no commit: {error}"))
 
 
 async def _show_unpublished_ports(control: Control, stack: Stack, changed: Container[str]) -> None:

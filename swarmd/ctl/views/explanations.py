@@ -19,7 +19,7 @@ from swarmd.ctl.output import words
 from swarmd.ctl.output.render import color_state, format_age, format_size
 from swarmd.ctl.output.table import Colored
 from swarmd.ctl.views import states
-from swarmd.rules.display import journal
+from swarmd.rules.display import commits, journal
 from swarmd.rules.display import runs as display_runs
 from swarmd.rules.jobs import runs
 from swarmd.rules.jobs.due_times import LATE_SECONDS
@@ -65,6 +65,7 @@ def service_details(
         "Service": service.spec.annotations.name,
         "State": states.describe(state),
         "Release": states.describe_release(state),
+        "Commit": commits.describe(state.commit),
         "Restarts": str(state.restarts),
         "ID": service.id,
         "Mode": services.mode(service).replace("_", " "),

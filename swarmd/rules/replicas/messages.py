@@ -105,6 +105,7 @@ def _convert(
         next_start_at=summary.next_start_at,
         dependency_wait=facts.wait if is_waiting or releases else "",
         revision=facts.history[-1].number if facts.history else 0,
+        commit=facts.commit,
         other_releases=Counter(releases.values()),
         replicas=[
             ReplicaState(

@@ -8,7 +8,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import nodes, services, tasks, times
 from swarmd.api.protos.governor_pb2 import Breaker
-from swarmd.api.protos.revisions_pb2 import Revision
+from swarmd.api.protos.revisions_pb2 import Commit, Revision
 from swarmd.api.protos.states_pb2 import ServiceRecord
 from swarmd.api.task_labels import TaskLabel
 from swarmd.rules.jobs import outcomes
@@ -31,6 +31,8 @@ class Facts:
     wait: str = ""
     """The unmet dependencies, such as "waits until db is healthy"."""
     history: Sequence[Revision] = ()
+    commit: Commit | None = None
+    """The commit of the last revision."""
     record: ServiceRecord | None = None
     is_local: bool = False
     """Whether these are the tasks of one node, and a manager may never react to their exits."""

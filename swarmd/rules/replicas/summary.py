@@ -7,7 +7,9 @@ from typing import Final, NamedTuple
 
 from swarmd.api import nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition
+from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.rules import defaults, labels
+from swarmd.rules.display import commits
 from swarmd.rules.display.runs import describe, describe_failure, describe_last
 from swarmd.rules.jobs import due_times, outcomes, runs
 from swarmd.rules.lifecycle import breakers, stopping, task_restarts
@@ -89,8 +91,9 @@ class Summary:
             for version, task in samples.items()
             if releases.is_outdated(task, self.service)
         }
+        names = {item.number: _name_release(item) for item in self.facts.history if numbers}
         return {
-            task.id: f"revision {number}" if number else "another release"
+            task.id: names.get(number, "another release")
             for task in current
             if (number := numbers.get(task.spec_version.index)) is not None
         }
@@ -139,6 +142,11 @@ class Summary:
         return any(
             nodes.is_in_maintenance(node) or nodes.announced_shutdown(node) for node in members
         )
+
+
+def _name_release(revision: Revision) -> str:
+    name = f"revision {revision.number}"
+    return f"{name} (commit {commits.abbreviate(revision.commit)})" if revision.commit.id else name
 
 
 def _worst(summary: Summary) -> Replica:

@@ -17,7 +17,7 @@ from swarmd.rules.replicas.summary import Summary
 from swarmd.store import ReadTx, Store
 from workers.manager.common.facts import facts_of
 from workers.manager.common.guard import Guard
-from workers.manager.common.history import service_history
+from workers.manager.common.history import service_history, stack_history
 from workers.manager.orchestrators import start_order
 
 _SERVICES_PER_STEP: Final = 10
@@ -51,10 +51,13 @@ class StateCache:
     def _get(self, tx: ReadTx, service: api.Service, now: float) -> Summary:
         known = self._summaries.get(service.id)
         is_same = known and known.service is service
+        history = known.facts.history if known and is_same else service_history.read(tx, service)
+        commit = stack_history.current_commit(tx, history[-1])
         facts = dataclasses.replace(
             facts_of(tx, service, now, self._nodes),
             wait=dependencies.describe_unmet(start_order.unmet_dependencies(tx, service)),
-            history=known.facts.history if known and is_same else service_history.read(tx, service),
+            history=history,
+            commit=commit if commit.id else None,
         )
         is_fresh = known and (known.facts.now or 0.0) <= now < known.expires_at
         if not (known and is_fresh) or _has_changed(known.facts, facts):
@@ -66,7 +69,7 @@ def _has_changed(old: Facts, new: Facts) -> bool:
     before, after = (
         (item.service, item.nodes, item.breaker, item.record, *item.tasks) for item in (old, new)
     )
-    return old.wait != new.wait or not _are_same(before, after)
+    return (old.wait, old.commit) != (new.wait, new.commit) or not _are_same(before, after)
 
 
 def _are_same(first: Sequence[object], second: Sequence[object]) -> bool:

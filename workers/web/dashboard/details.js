@@ -112,6 +112,7 @@ function summaryRows(kind, item, cluster) {
       ["State", item.state, statusClass(item)],
       ["Reason", item.why],
       ["Release", item.revision && `revision ${item.revision}`],
+      ["Commit", item.commit],
       ["Also runs", describeReleases(item)],
       ["Last failure", item.failure && describeFailure(item.failure)],
       ["Last run", item.schedule && describeLastRun(item.schedule)],

@@ -104,6 +104,7 @@ function createActive(deployment) {
     createOutcome(deployment),
     createElement("b", describeCommand(deployment)),
     createElement("span", `started ${describeOrigin(deployment)}`, "dim"),
+    createElement("span", deployment.commit && `commit ${deployment.commit}`, "dim"),
   );
   const lines = deployment.progress.map(({ service, summary, reasons, done, desired }) => {
     const bar = createElement("span", "", "bar busy", createElement("i", "", "current"));
@@ -130,6 +131,7 @@ function createHistoryItem(deployment, canRollBack) {
     describeOrigin(deployment),
     `took ${formatUptime(finished - started)}`,
     isRestored ? `restored revision ${restored}` : revision && `revision ${revision}`,
+    deployment.commit && `commit ${deployment.commit}`,
   ];
   return createElement(
     "li",

@@ -17,6 +17,7 @@ from swarmd.api.protos.deployments_pb2_grpc import DeploymentsStub
 from swarmd.api.protos.proxy_pb2 import DomainStatus, ListDomainsRequest
 from swarmd.api.protos.proxy_pb2_grpc import ProxyStub
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
+from swarmd.rules.display import commits
 from swarmd.rules.display.domains import awaits_retry, display_issuer
 from swarmd.rules.releases import deployments
 from swarmd.rules.releases.reports import summarize
@@ -71,6 +72,7 @@ def _deployment_view(deployment: Deployment) -> View:
         "started": times.seconds(deployment.meta.created_at),
         "finished": None if is_active else times.seconds(deployment.since),
         "revision": deployment.revision,
+        "commit": commits.describe(deployment.commit),
         "restored": deployment.restored,
         "progress": [],
     }

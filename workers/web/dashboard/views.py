@@ -12,6 +12,7 @@ from swarmd.api.protos.condition_pb2 import GetConditionResponse, NodeCondition
 from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.features.docker_json.enums import AVAILABILITIES, NODE_STATES
 from swarmd.rules import labels
+from swarmd.rules.display import commits
 from swarmd.rules.display.next_run import find_next_run
 from swarmd.rules.display.runs import describe_last
 from swarmd.rules.jobs import runs
@@ -72,6 +73,7 @@ def service_view(
         "new": state.updated,
         "version": service.spec_version.index,
         "revision": state.revision,
+        "commit": commits.describe(state.commit),
         "releases": sorted(state.other_releases.items()),
         "restarts": state.restarts if state.desired else None,
         "failure": {"at": last.at, "error": last.err, "task": last.task_id}

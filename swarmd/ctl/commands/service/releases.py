@@ -26,6 +26,7 @@ from swarmd.ctl.stacks import attempts
 from swarmd.ctl.views.rows import short_image
 from swarmd.rpc import rollbacks
 from swarmd.rpc.updates import send_update
+from swarmd.rules.display import commits
 from swarmd.rules.display.words import counted
 from swarmd.rules.releases import revisions
 from swarmd.rules.releases.rollbacks import nothing_to_undo
@@ -64,6 +65,8 @@ async def history(control: Control, service_name: str, *, diff: bool, output_for
         action, author = output.describe_action(note), output.describe_author(note)
         age = format_age(note.time)
         click.echo(printable(f"Revision {revision.number}: {action} by {author}, {age}"))
+        if revision.commit.id:
+            click.echo(printable(f"  commit {commits.describe(revision.commit)}"))
         if previous is not None:
             for line in output.format_differences(revisions.changes(previous.spec, revision.spec)):
                 click.echo(line)
