@@ -223,8 +223,7 @@ class Plan:
         request, history = self.request, stack_history.read(self.tx, self.request.subject)
         has_choices = request.HasField("file_choices")
         has_commit = sources.begin(self.tx, history, self.deployment, self.specs)
-        is_new = has_choices or history.directory != request.directory
-        if has_commit or (history.revisions and is_new):
+        if has_commit or has_choices or history.directory != request.directory:
             earlier = history.earlier_directories
             if history.directory not in ("", request.directory, *earlier):
                 earlier.append(history.directory)
