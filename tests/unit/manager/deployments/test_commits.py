@@ -1,11 +1,13 @@
 """Each service names the commit that it runs."""
 
+import pytest
+
 from swarmd import api
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import Commit
 from swarmd.api.protos.states_pb2 import ListStatesRequest
 from tests.unit.manager.common.history.releases import client
-from tests.unit.manager.deployments.stacks import member, release, with_secret
+from tests.unit.manager.deployments.stacks import member, release, report, with_secret
 from workers.manager.reports.states import StatesApi
 
 
@@ -93,6 +95,44 @@ async def test_failed_migration_leaves_the_old_commit(plane):
     await plane.run(*release(2), rollback_on_failure=True, **source("b"))
     assert await current(plane) == {"migrate": "a", "web": "a"}
     assert await of_stack(plane) == ["a", "b", "a"]
+
+
+async def test_services_keep_their_commit_until_their_phase(plane):
+    await plane.run(*release(1), member("old", 1), report(1), **source("a"))
+    plane.slow.add(("migrate", 2))
+    deployment = await plane.begin(*release(2), prune=True, **source("b"))
+    await plane.wait(10)
+    assert await current(plane) == {"migrate": "b", "old": "a", "report": "a", "web": "a"}
+    await plane.cancel(deployment)
+    assert await current(plane) == {"migrate": "b", "old": "a", "report": "a", "web": "a"}
+
+
+async def test_pruned_service_never_gets_the_new_commit(plane):
+    await plane.run(*release(1), member("old", 1), report(1), **source("a"))
+    plane.broken.add(("web", 2))
+    await plane.run(*release(2), prune=True, **source("b"))
+    assert await current(plane) == {"migrate": "b", "old": "a", "report": "a", "web": "b"}
+
+
+async def test_deployment_that_only_prunes_leaves_the_earlier_commit(plane):
+    await deploy(plane, "a")
+    await plane.run(member("web", 1), prune=True, **source("b"))
+    assert await of_stack(plane) == ["a", "b"]
+
+
+async def test_failed_rollback_returns_to_the_later_commit(plane):
+    await deploy(plane, "a")
+    await deploy(plane, "b", web=2)
+    plane.broken.add(("web", 1))
+    assert (await plane.run(action=Deployment.ROLLBACK)).state == Deployment.ROLLED_BACK
+    assert await current(plane) == {"db": "b", "web": "b"}
+
+
+@pytest.mark.parametrize("commit_id", ["a", ""])
+async def test_first_deployment_with_phases_records_its_source(plane, commit_id):
+    await plane.run(*release(1), report(1), **source(commit_id))
+    assert await current(plane) == dict.fromkeys(("migrate", "report", "web"), commit_id)
+    assert plane.store.view().stack_histories.find()[0].directory == "/shop"
 
 
 async def test_new_replica_count_leaves_the_earlier_revision_its_commit(plane):

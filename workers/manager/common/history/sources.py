@@ -23,16 +23,19 @@ def begin(
 
     If the deployment will add no revision, the current one gets the commit.
     """
+    if deployment.HasField("commit"):
+        deployment.commit.CopyFrom(commits.bounded(deployment.commit))
     last = history.revisions[-1] if history.revisions else None
     if not (deployment.commit.id or (last and (last.commit.id or last.other_commits))):
         return False
-    if deployment.commit.id:
-        deployment.commit.CopyFrom(commits.bounded(deployment.commit))
-    source, adds_revision = StackHistory.Source(deployment_id=deployment.id), False
-    source.commit.CopyFrom(deployment.commit if deployment.commit.id else Commit())
+    commit = deployment.commit if deployment.commit.id else None
+    source, adds_revision = StackHistory.Source(deployment_id=deployment.id, commit=commit), False
     for member in deployment.members:
         service, spec = tx.services.get(member.service_id), specs.get(member.name)
-        if service and spec and (spec == service.spec or revisions.is_same(spec, service.spec)):
+        is_same = (
+            service and spec and (spec == service.spec or revisions.is_same(spec, service.spec))
+        )
+        if service and is_same and member.change != Deployment.REMOVE:
             source.matching.append(member.name)
             adds_revision |= service.HasField("deployed_scale") and (
                 service.deployed_scale.replicas != member.declared.replicas
@@ -59,7 +62,9 @@ def complete(tx: ReadTx, history: StackHistory) -> None:
     is_own = history.HasField("source") and last.note.origin.client == source.deployment_id
     targets = [item for item in history.revisions if item.number == last.note.restored]
     if is_own and last.note.cause in stack_history.DEPLOYMENTS:
-        names = (*source.matching, *last.changes)
+        members = (tx.deployments.get(source.deployment_id) or Deployment()).members
+        pruned = {member.name for member in members if member.change == Deployment.REMOVE}
+        names = {*source.matching, *last.changes} - pruned
         commits.relabel(last, source.commit, dict.fromkeys(names, source.commit))
     elif last.note.cause == RevisionNote.STACK_ROLLBACK and targets:
         (target,), restored = targets, {}
