@@ -13,6 +13,7 @@ from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped, to_json
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.options import Options
+from swarmd.rules.display import commits
 from swarmd.rules.releases import deployments
 
 _CHANGES: Final = {
@@ -255,6 +256,7 @@ def to_fields(deployment: Deployment) -> dict[str, Any]:
         "FinishedAt": "" if is_active else deployment.since.ToJsonString(),
         "Revision": deployment.revision,
         "RestoredRevision": deployment.restored,
+        "Commit": commits.to_json(deployment.commit),
         "CreatedID": deployment.created_id,
         "Services": _members(deployment.members),
         "RolledBackServices": _members(deployment.rollback_members),

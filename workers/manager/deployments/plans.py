@@ -25,7 +25,7 @@ from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import dependencies, manual_changes, stopping, switching
 from swarmd.rules.networking import domains
 from swarmd.rules.program_names import name_of
-from swarmd.rules.releases import canaries, deployments, payload_versions
+from swarmd.rules.releases import canaries, commits, deployments, payload_versions
 from swarmd.rules.runtime import replica_data
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.history import (
@@ -149,7 +149,7 @@ class Plan:
             since=times.timestamp(self.now),
             timeout_seconds=request.timeout_seconds,
             detached=request.detached,
-            commit=request.commit if request.HasField("commit") else None,
+            commit=commits.bounded(request.commit) if request.HasField("commit") else None,
             session=request.session[:_MAX_SESSION_CHARS],
         )
 
