@@ -31,7 +31,7 @@ DESCRIPTIONS: Final[Mapping[str, str]] = {
     "durable": "every acknowledged write survives a crash",
     "one-per-slot": "a slot has one desired task (two in a start-first update), and a task starts"
     " only after its predecessors on reachable nodes have stopped or exceeded their grace period"
-    " by 60 s",
+    " by 60 s, unless they drain beside it",
     "ended": "a task that was deleted or reported as exited has no process; and"
     " a task's process is started once, unless its agent restarts it without a manager",
     "local-restart": "an agent without a manager restarts a task if and only if its policy allows",
@@ -261,10 +261,13 @@ def check_start(cluster: ClusterModel, task: api.Task, now: float, since: float)
         if model.may_run(other) and not cluster.is_lost(other.node_id)
     ]
     stopping = [other for other in others if not model.is_desired(other)]
+    is_draining = all(other.endpoint.ports for other in stopping)
     grace = max((defaults.stop_grace(other.spec) for other in stopping), default=0.0)
     exemptions = {
         "stop timed out": stopping and now - since >= grace + STOP_TIMEOUT_SECONDS,
-        "start-first": stopping and len(others) == 1 and cluster.may_overlap([task, *others]),
+        "start-first": stopping
+        and (len(others) == 1 or is_draining)
+        and cluster.may_overlap([task, *others]),
     }
     if coverage.applies("one-per-slot", exemptions) and stopping:
         yield (

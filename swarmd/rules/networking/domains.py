@@ -24,8 +24,10 @@ def published_port(service: api.Service | api.Task) -> int:
 
 
 def request_seconds(task: api.Task) -> float:
-    """Return how long a task's stop signal may wait for the open requests of the proxy."""
-    return max(_REQUEST_SECONDS, defaults.stop_grace(task.spec)) if published_port(task) else 0.0
+    """Return how long a task's stop signal may wait for the proxy and other TCP clients."""
+    if not any(port.protocol == api.PortConfig.TCP for port in task.endpoint.ports):
+        return 0.0
+    return max(_REQUEST_SECONDS, defaults.stop_grace(task.spec))
 
 
 def stop_seconds(task: api.Task) -> float:

@@ -147,8 +147,8 @@ class NetworkHost:
 
         return await asyncio.to_thread(check)
 
-    async def count_connections(self, address: str, published_port: int) -> int:
-        return await asyncio.to_thread(conntrack.count_established, address, published_port)
+    async def list_connections(self, address: str) -> list[int]:
+        return await asyncio.to_thread(conntrack.list_established, address)
 
     # Listeners
 

@@ -139,8 +139,8 @@ class SimulatedNetworkHost(NetworkHost):
     async def delete_misdirected_flows(self, vips: Collection[VirtualIP]) -> None:
         await self.kernel.run_command()
 
-    async def count_connections(self, address: str, published_port: int) -> int:
-        return 0
+    async def list_connections(self, address: str) -> list[int]:
+        return []
 
     async def free_expired_flows(self) -> None:
         """Do nothing."""

@@ -165,6 +165,22 @@ async def test_return_to_the_running_version_discards_the_starting_task(cluster,
     assert [old.id] == cluster.desired_ids(web)
 
 
+@pytest.mark.parametrize(
+    ("protocol", "order", "started"),
+    [("TCP", "START_FIRST", True), ("UDP", "START_FIRST", False), ("TCP", "STOP_FIRST", False)],
+)
+async def test_only_start_first_passes_a_draining_task(cluster, protocol, order, started):
+    web = await cluster.deploy(container(update=config("START_FIRST")))
+    (old,) = cluster.running(web)
+    await cluster.change(old, lambda task: task.endpoint.ports.add(protocol=protocol))
+    cluster.ignores_stop.add(old.id)
+    await cluster.update(web, version("v2"))
+    await cluster.update(
+        web, lambda spec: (version("v3")(spec), setattr(spec.update, "order", order))
+    )
+    assert started == ("v3" in [task.spec.container.dir for task in cluster.running(web)])
+
+
 async def test_change_to_stop_first_stops_the_old_task_of_a_started_slot(cluster):
     web = await cluster.deploy(container(update=config("START_FIRST")))
     await cluster.behave(v2=State.STARTING)

@@ -140,11 +140,11 @@ def count_handshakes(address: str) -> int:
         return sum(entry.in_handshake for entry in _list_entries(connection, address))
 
 
-def count_established(address: str, published_port: int) -> int:
-    """Return the number of open TCP connections that a published port has led to an address."""
+def list_established(address: str) -> list[int]:
+    """Return the published port of each open TCP connection that was forwarded to an address."""
     with _connect() as connection:
         entries = _list_entries(connection, address)
-        return sum(item.is_established and item.original_port == published_port for item in entries)
+        return [item.original_port for item in entries if item.is_established and item.is_dnat]
 
 
 def _is_stale(entry: Entry, backends: Iterable[Backend]) -> bool:

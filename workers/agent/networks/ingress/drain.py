@@ -98,20 +98,24 @@ async def wait_drained(address: str, pid: int, host: NetworkHost, clock: Clock) 
 async def wait_requests(
     task: api.Task, address: str, routing: Routing, host: NetworkHost, clock: Clock, *, since: float
 ) -> str:
-    """Wait for the proxy's requests to a withdrawn task, and describe any that are still open.
+    """Wait until the forwarded connections of a withdrawn task close, and describe any others.
 
-    Each connection is one request.
+    A connection of the proxy is one request. Any other may be idle, which only the program knows.
     """
     seconds = domains.request_seconds(task)
     if not seconds or conditions.stop_reason(task.status) not in _PLANNED:
         return ""
     with contextlib.suppress(OSError):  # The task must stop even if conntrack cannot be read.
-        while count := await host.count_connections(address, domains.published_port(task)):
-            requests = counted(count, "request")
+        while ports := await host.list_connections(address):
+            requests = ports.count(domains.published_port(task))
             if not routing.view.value.service_tasks(task.service_id):
-                return f"interrupted up to {requests}, because no other replica was serving"
+                if not requests:
+                    break
+                lost = counted(requests, "request")
+                return f"interrupted up to {lost}, because no other replica was serving"
             if clock.monotonic() >= since + seconds:
+                lost = counted(len(ports), "request" if requests == len(ports) else "connection")
                 fix = "to wait longer, raise stop_grace_period above that"
-                return f"interrupted {requests} after {seconds:g}s: {fix}"
+                return f"interrupted {lost} after {seconds:g}s: {fix}"
             await clock.sleep(_REQUEST_POLL_INTERVAL)
     return ""

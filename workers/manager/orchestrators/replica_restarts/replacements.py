@@ -293,7 +293,8 @@ def stopping_tasks(tx: ReadTx, service: api.Service, task: api.Task) -> list[api
     """Return the earlier tasks in this task's slot that have not stopped yet.
 
     Tasks that should still run are excluded, because a start-first update stops them later. A job
-    waits for its earlier runs only if it is scheduled or exclusive.
+    waits for its earlier runs only if it is scheduled or exclusive. Open connections can hold an
+    old task for long, so a task that may run next to it does not wait.
     """
     return start_order.removed_predecessors(tx, service, task) + [
         other
@@ -305,9 +306,14 @@ def stopping_tasks(tx: ReadTx, service: api.Service, task: api.Task) -> list[api
                 not tasks.is_wanted_job(other)
                 and (other.job_iteration == task.job_iteration or runs.is_scheduled(service))
                 and start_order.may_be_running(tx, other)
+                and not _drains_beside(service, task, other)
             )
         )
     ]
+
+
+def _drains_beside(service: api.Service, task: api.Task, old: api.Task) -> bool:
+    return domains.request_seconds(old) > 0 and update_plan.starts_first(service, [task, old])
 
 
 def _awaited_dependencies(tx: ReadTx, service: api.Service, task: api.Task) -> list[str]:
