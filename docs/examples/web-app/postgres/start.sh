@@ -15,4 +15,7 @@ if [ ! -d pg ]; then
   sync .
 fi
 
-exec postgres -D pg -h 0.0.0.0
+# End the sessions of a client that has lost power within a minute, which releases their locks.
+exec postgres -D pg -h 0.0.0.0 \
+  -c tcp_keepalives_idle=20 -c tcp_keepalives_interval=5 -c tcp_keepalives_count=4 \
+  -c tcp_user_timeout=40s -c client_connection_check_interval=5s
