@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import nodes, tasks, times
+from swarmd.api import nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.task_labels import TaskLabel
 from swarmd.rules import defaults
@@ -57,8 +57,8 @@ DESCRIPTIONS: Final[Mapping[str, str]] = {
     "held": "while a service's circuit breaker is open, only the probe task starts",
     "given": "a task is prepared with every secret and config that its spec names",
     "update": "only the updater or a user changes an update's status, using valid transitions",
-    "first-batch": "without an update config, an update creates no second task"
-    " until the first has run for 5 s or exited",
+    "first-batch": "an update of one task at a time creates no second task"
+    " until the first has run for the monitor period or exited",
     "canary": "until a canary update is promoted, no other replica gets its spec",
     "stays-paused": "a paused update replaces no further task and keeps its rollback target, until"
     " a change that replaces tasks",
@@ -213,9 +213,11 @@ def check_first_batch(cluster: ClusterModel, task: api.Task, now: float) -> Viol
     """Check that an update does not create this task while its first batch is being monitored."""
     service = cluster.services.get(task.service_id)
     version = TaskLabel.UPDATE.read(task)
-    if version is None or service is None or service.spec.HasField("update"):
+    if version is None or service is None or services.updates_all_at_once(service):
         return
     if service.update_status.state != _State.UPDATING or service.spec_version != task.spec_version:
+        return
+    if (config := defaults.interpolate(service.spec).update).parallelism != 1:
         return
     others = [
         other
@@ -232,7 +234,7 @@ def check_first_batch(cluster: ClusterModel, task: api.Task, now: float) -> Viol
 
     is_monitored = not any(
         other.status.state > model.RUNNING
-        or (other.status.state == model.RUNNING and uptime(other) >= defaults.MONITOR_SECONDS)
+        or (other.status.state == model.RUNNING and uptime(other) >= defaults.monitor(config))
         for other in others
     )
     is_abandoned = is_monitored and any(

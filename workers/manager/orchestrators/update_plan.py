@@ -4,8 +4,8 @@ A slot is dirty until it gets a task with the new spec, in progress until that t
 and settled after that. The next dirty slot is updated when the update delay has passed. These
 states are derived from the tasks, so a new leader can continue an update.
 
-If the service has no update config, the first batch is monitored before the others follow. A bad
-version then affects only one task, and the remaining batches proceed at full speed.
+The first batch of an update is monitored before the others follow. A bad version then affects only
+that batch, and the remaining ones proceed at full speed.
 
 A task failure counts against the update if it occurs during startup, the monitor period or the
 update delay. A task that stops with its node or engine shows nothing about the release, so its
@@ -26,7 +26,7 @@ from swarmd.api import conditions, nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition, UpdateCondition
 from swarmd.api.task_labels import TaskLabel
 from swarmd.api.tasks import Impairment
-from swarmd.rules import defaults, labels
+from swarmd.rules import defaults
 from swarmd.rules.lifecycle import moves, node_loss, reloads, task_restarts
 from swarmd.rules.replicas import failures, overlap, traits
 from swarmd.rules.settings import options
@@ -452,13 +452,11 @@ class Rollout:
 
     def _first_batch_deadline(self) -> float:
         """Return when monitoring of the first batch ends, or 0 if it does not apply."""
-        spec = self.service.spec  # `swarmd start` stores update settings that nobody has chosen
-        has_settings = spec.HasField("update") and labels.STARTED_BY not in spec.annotations.labels
-        is_configured = has_settings or services.rolling_back(self.service)
         settled_times = [since for since in self._settled.values() if since]
-        if is_configured or not self._parallelism or not settled_times:
+        if services.rolling_back(self.service) or not self._parallelism or not settled_times:
             return 0.0
-        return max(min(settled_times) + self._monitor, self._observing_since + _REPORT_SECONDS)
+        reported_at = self._observing_since + min(self._monitor, _REPORT_SECONDS)
+        return max(min(settled_times) + self._monitor, reported_at)
 
     def _monitoring_message(self) -> str:
         _, first = min((since, key) for key, since in self._settled.items() if since)

@@ -1,4 +1,6 @@
-"""Without an update config, an update monitors its first batch before continuing."""
+"""An update monitors its first batch before continuing."""
+
+import pytest
 
 from swarmd import api
 from tests.support.objects import builders
@@ -13,9 +15,13 @@ def default_service(replicas, **fields):
     return builders.service(replicas=replicas, **fields)
 
 
-async def test_bad_version_affects_only_one_task():
+@pytest.mark.parametrize("order", [None, "START_FIRST", "STOP_FIRST"])
+async def test_bad_version_affects_only_one_task(order):
+    web = default_service(6)
+    if order:
+        web.spec.update.CopyFrom(api.UpdateConfig(parallelism=1, order=order))
     async with Cluster() as cluster:
-        await begin(cluster, web := default_service(6))
+        await begin(cluster, web)
         await cluster.update(web, image("bad"))
         (new,) = [task for task in cluster.running(web) if task.spec.container.image == "bad"]
         await cluster.advance(3)

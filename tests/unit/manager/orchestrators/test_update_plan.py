@@ -147,7 +147,7 @@ def test_rollout_respects_parallelism():
     assert [] == rollout.step(harness.now).replace
     harness.report(1, State.RUNNING)
     harness.observe(rollout, 1)
-    assert [3] == [slot[0].slot for slot in rollout.step(harness.now).replace]
+    assert [3] == [slot[0].slot for slot in rollout.step(harness.now + 5).replace]
 
 
 def test_start_first_waits_for_restarted_replacement():
@@ -169,8 +169,9 @@ def test_step_reports_next_wake_time():
         harness.replace(harness.slots[number])
         harness.report(number, State.RUNNING)
         harness.observe(rollout, number)
-        expected = harness.now + (30 if number == 1 else 7)
-        assert expected == rollout.step(harness.now).wake_at
+        assert harness.now + 7 == rollout.step(harness.now).wake_at
+        if number == 1:
+            assert harness.now + 30 == rollout.step(harness.now + 7).wake_at
         harness.now += 30
 
 
@@ -225,7 +226,7 @@ def test_rollout_completes_within_parallelism_limit(
         rollout = harness.rollout() if changes_leader else rollout
         step = rollout.step(harness.now)
         verdict = step.verdict
-        if verdict is not None:
+        if verdict is not None and verdict.state != Update.UPDATING:
             break
         for slot in step.replace:
             harness.replace(slot)
@@ -265,6 +266,7 @@ def test_unhealthy_new_task_holds_the_update_until_it_recovers():
     harness.service.update_status.message = step.verdict.message
     conditions.set_unhealthy(harness.slots[1][-1].status, False)
     harness.observe(rollout, 1)
+    harness.now += 5
     harness.service.update_status.message = rollout.step(harness.now).verdict.message
     assert "update in progress" == harness.service.update_status.message
     assert 2 == len(rollout.step(harness.now).replace)

@@ -306,7 +306,7 @@ async def test_slot_that_completed_before_the_update_may_complete_again(cluster)
     await cluster.behave(a=State.COMPLETE)
     await cluster.deploy(web)
     await cluster.update(web, version("v2"))
-    await cluster.advance(6)
+    await cluster.advance(11)
     assert Update.COMPLETED == cluster.update_state(web)
 
 

@@ -62,12 +62,15 @@ async def test_zero_parallelism_updates_all_slots():
         assert ["new"] * 5 == images(cluster.running(web))
 
 
-async def test_monitor_period_delays_only_completion():
+async def test_monitor_period_follows_the_first_and_the_last_task():
     async with Cluster() as cluster:
         await begin(cluster, web := service(3, config(monitor=20)))
         await cluster.update(web, image("new"))
-        assert ["new"] * 3 == images(cluster.running(web))
         await cluster.advance(19.9)
+        assert ["host", "host", "new"] == images(cluster.running(web))
+        await cluster.advance(0.2)
+        assert ["new"] * 3 == images(cluster.running(web))
+        await cluster.advance(19.8)
         assert Update.UPDATING == cluster.get(web).update_status.state
         await cluster.advance(0.2)
         assert Update.COMPLETED == cluster.get(web).update_status.state
