@@ -105,6 +105,8 @@ class Project:
     """For `deploy`, the location of each unset variable that affects the stack."""
     operators: dict[tuple[str, str], str] = field(default_factory=dict)
     """The first unquoted shell operator of each command, by service and key."""
+    inactive: list[str] = field(default_factory=list)
+    """The services that are not in `value`, because none of their profiles is active."""
 
     def placeholders(self, key_path: KeyPath = ()) -> dict[str, str]:
         """Map the values that were substituted at or below a key path to their `${NAME}`."""
@@ -152,7 +154,11 @@ def load_documents(
     project = Project(value, (*loader.documents, *sources), (), loader.unset, environment)
     try:
         if interpolate:
-            diagnostics.notices += _apply_profiles(project.section("services"), context)
+            project.inactive.extend(_apply_profiles(project.section("services"), context))
+            diagnostics.notices += (
+                f"skipping service {name}: COMPOSE_PROFILES has none of its profiles"
+                for name in project.inactive
+            )
             defaults.apply(value)
         for name in project.section("services"):
             _finish_service(name, project, loader)
@@ -184,15 +190,14 @@ def _finish_service(name: str, project: Project, loader: Loader) -> None:
 
 
 def _apply_profiles(services: dict[str, Any], context: LoadContext) -> list[str]:
-    """Remove the services whose profiles are all inactive, and return a warning for each."""
+    """Remove the services whose profiles are all inactive, and return their names."""
     active = {name.strip() for name in context.environment.get("COMPOSE_PROFILES", "").split(",")}
-    warnings, skipped = [], set()
+    skipped = []
     for name, service in list(services.items()):
         profiles = service.pop("profiles", ())
         if profiles and active.isdisjoint(("*", *profiles)):
             del services[name]
-            warnings.append(f"skipping service {name}: COMPOSE_PROFILES has none of its profiles")
-            skipped.add(name)
+            skipped.append(name)
     for name, service in services.items() if context.as_compose and context.kept else ():
         for other, dependency in service.get("depends_on", {}).items():
             if other in skipped and dependency.get("required", True):
@@ -201,7 +206,7 @@ def _apply_profiles(services: dict[str, Any], context: LoadContext) -> list[str]
                     " dependency `required: false`",
                     ("services", name, "depends_on"),
                 )
-    return warnings
+    return skipped
 
 
 def _format_warnings(diagnostics: Diagnostics) -> Iterable[str]:

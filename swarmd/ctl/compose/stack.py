@@ -54,6 +54,8 @@ class Stack:
     """For each service, the settings that its files leave to a default."""
     private_files: tuple[Path, ...] = ()
     """The files of secrets and variables, which no artifact contains."""
+    inactive: tuple[str, ...] = ()
+    """The services of inactive profiles, which a deployment leaves alone."""
 
 
 def build_stack(name: str, project: Project, context: LoadContext) -> Stack:
@@ -123,6 +125,7 @@ def _build(name: str, project: Project, context: LoadContext) -> Stack:
         placeholders=project.placeholders(),
         built=frozenset(f"{name}_{key}" for key in graph.order if has_build(key, project)),
         private_files=_private_files(project, context),
+        inactive=tuple(f"{name}_{key}" for key in project.inactive),
         notices=(
             *project.notices,
             *graph.notices,

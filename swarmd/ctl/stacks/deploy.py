@@ -60,6 +60,8 @@ class DeploySettings(NamedTuple):
     grants: Sequence[Grant] = ()
     """The grants of a deployer, whose defaults the manager adds to each spec."""
     empty_data: bool = False
+    refuses_obsolete: bool = False
+    """Whether to fail, unlike Docker, if a service would keep running without a definition."""
 
 
 async def prepare(
@@ -89,7 +91,7 @@ async def _create_objects(
 
 def obsolete_services(stack: Stack, existing: Mapping[str, api.Service]) -> list[api.Service]:
     """Return the deployed services that are no longer in the Compose files."""
-    return [service for name, service in sorted(existing.items()) if name not in stack.services]
+    return [existing[name] for name in sorted(existing.keys() - {*stack.services, *stack.inactive})]
 
 
 async def check_external(control: Control, stack: Stack) -> None:

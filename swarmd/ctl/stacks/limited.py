@@ -51,6 +51,7 @@ async def check(
         await _check_domains(control, stack)
         return settings
     request, problems = GetDeploymentCheckRequest(name=stack.name, prune=settings.prune), []
+    request.inactive.extend(stack.inactive)
     if held:
         await _omit_refused_default(control, stack)
         await _describe(control, stack, settings, request)
@@ -67,6 +68,17 @@ async def check(
     if problems:
         raise PermissionDeniedError("\n".join(problems))
     return settings._replace(grants=held)
+
+
+async def is_privileged(control: Control, stack: str, service: api.Service) -> bool:
+    """Return whether a service exceeds the deployer's grants, so that it belongs to an admin."""
+    request = GetDeploymentCheckRequest(name=stack, specs=[service.spec])
+    request.specs[0].task.container.args.append("changed")  # an unchanged spec is always allowed
+    try:
+        await control.deployments.GetDeploymentCheck(request)
+    except aio.AioRpcError as error:
+        return error.code() is StatusCode.PERMISSION_DENIED
+    return False
 
 
 async def _omit_refused_default(control: Control, stack: Stack) -> None:

@@ -1,43 +1,55 @@
-"""Check the services that a deployment without --prune leaves behind."""
+"""Check the services that a deployment without --prune would leave behind."""
 
 from collections.abc import Mapping
 
 from swarmd import api
+from swarmd.api import tasks
+from swarmd.ctl.client.connection import Control
+from swarmd.ctl.client.resolve import display_name, list_tasks
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.stack import Stack
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.stacks.deploy import obsolete_services
+from swarmd.ctl.stacks import limited
+from swarmd.ctl.stacks.deploy import DeploySettings, obsolete_services
 from swarmd.errors import FailedPreconditionError
-from swarmd.rules import supervisor_programs
+from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import stopping
 from swarmd.rules.settings import options
 
 
-def check(desired: Stack, existing: Mapping[str, api.Service], *, refuses_renames: bool) -> None:
-    """Name each of them. Raise FailedPreconditionError if one would also run under a new name."""
-    added = {name: spec for name, spec in desired.services.items() if name not in existing}
-    for service in obsolete_services(desired, existing):
-        name = service.spec.annotations.name
-        for new_name, spec in added.items():
-            if refuses_renames and _runs_twice(service.spec, spec):
-                raise FailedPreconditionError(
-                    f"{name} is now {new_name} in the files, and would run twice: add --prune"
-                )
-        warn(printable(f"{name} is no longer in the files: --prune removes it"))
+async def check(
+    control: Control, desired: Stack, existing: Mapping[str, api.Service], settings: DeploySettings
+) -> None:
+    """Name each of them, unless `require_inactive` refuses the deployment."""
+    await require_inactive(control, desired, existing, settings)
+    for service in () if settings.prune else obsolete_services(desired, existing):
+        warn(printable(f"{display_name(service)} is no longer in the files: --prune removes it"))
 
 
-def _runs_twice(old: api.ServiceSpec, new: api.ServiceSpec) -> bool:
-    # For a data directory, the manager refuses the rename and explains how to keep the data.
-    if stopping.is_off(old) or options.of_service(old).data_directory:
+async def require_inactive(
+    control: Control, desired: Stack, existing: Mapping[str, api.Service], settings: DeploySettings
+) -> None:
+    """Raise FailedPreconditionError if one that is the user's to remove runs or is scheduled."""
+    if settings.prune or not settings.refuses_obsolete:
+        return
+    names = [
+        display_name(service)
+        for service in obsolete_services(desired, existing)
+        if await _is_active(control, service)
+        and not (settings.grants and await limited.is_privileged(control, desired.name, service))
+    ]
+    if names:
+        raise FailedPreconditionError(
+            f"the files no longer define {', '.join(names)}, which would keep running: add --prune"
+            f" for a removal, or first run `swarmd stop {' '.join(names)}`"
+        )
+
+
+async def _is_active(control: Control, service: api.Service) -> bool:
+    if stopping.is_off(service.spec):
         return False
-    first, second = (supervisor_programs.identify(spec.annotations) for spec in (old, new))
-    if first and second and first.program == second.program:  # It is in another group.
+    values = options.of_service(service.spec)
+    if values.run_at_boot or (runs.has_schedule(service) and not values.schedule_paused):
         return True
-    return _program(old) == _program(new)
-
-
-def _program(spec: api.ServiceSpec) -> tuple[object, ...]:
-    container = spec.task.container
-    image = container.image.partition("@")[0].removesuffix(":latest")
-    command = (*container.command, *container.args)
-    return image, command, container.dir, [mount.source for mount in container.mounts]
+    own = await list_tasks(control, service_ids=[service.id])
+    return any(tasks.is_wanted_job(task) and not tasks.is_terminal(task) for task in own)

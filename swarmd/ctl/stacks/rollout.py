@@ -22,7 +22,7 @@ from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.urls import show_urls
-from swarmd.ctl.stacks import attempts, new_programs
+from swarmd.ctl.stacks import attempts, new_programs, obsolete
 from swarmd.ctl.stacks.deploy import DeploySettings, network_warnings, prepare
 from swarmd.ctl.stacks.dry_run import describe_deployment, list_differences
 from swarmd.features import git
@@ -53,9 +53,11 @@ async def run(
 
     async def add_specs(request: StartDeploymentRequest) -> None:
         attempts.remember(control.settings, desired.name, request.id)
+        existing = await list_stack_objects(control, "service", desired.name)
+        # The deployment that this one has waited for may have added a service.
+        await obsolete.require_inactive(control, desired, existing, settings)
         specs = await prepare(control, desired, settings, options.report)
         await _add_commit(request)
-        existing = await list_stack_objects(control, "service", desired.name)
         options.differences.update(await list_differences(control, desired, specs, existing))
         added = {name: spec for name, spec in specs.items() if name not in existing}
         changed.update(added, options.differences)
@@ -66,6 +68,7 @@ async def run(
         await _print_deploy_warnings(control, desired, members)
 
     request.queued = True
+    request.inactive.extend(desired.inactive)
     status = await run_deployment(control, request, options, add_specs)
     if not (status or options.detach):
         if not options.quiet:

@@ -67,7 +67,9 @@ async def deploy_file(
     members = await wait_for_reports(lambda: list_all(control, "node"))
     own_id = read_report(state_dir)["node_id"]
     _check_nodes(members, own_id)
-    settings = operations.DEPLOY_SETTINGS._replace(prune=request.prune)
+    settings = operations.DEPLOY_SETTINGS._replace(
+        prune=request.prune, refuses_obsolete=options.is_daily
+    )
     request.directory = str(path.parent)
     async with detached.lock(state_dir) as lock:
         if (other := await _find_stack(control, path)) not in ("", name):
@@ -88,8 +90,7 @@ async def deploy_file(
             plan = await asyncio.to_thread(make_plan, name, path, state_dir, existing, variables)
         for notice in plan.stack.notices:
             warn(printable(notice))
-        if not request.prune:
-            obsolete.check(plan.stack, existing, refuses_renames=options.is_daily)
+        await obsolete.check(control, plan.stack, existing, settings)
         if plan.old:
             lines = await describe_deployment(control, plan.stack, settings)  # the manager's checks
             if not dry_run:

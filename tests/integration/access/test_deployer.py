@@ -99,6 +99,16 @@ def test_other_stack_and_privileged_task_are_out_of_reach(node, deployer, projec
     assert "root" in refusal(deployer, "service", "update", "--args=id", "shop_root")
 
 
+def test_only_a_confined_leftover_stops_a_deployment(node, deployer, project):
+    deploy = ("deploy", "--name=shop", str(project / "shop.yml"))
+    deployer.output(*deploy)
+    assert Service(node, "--name=shop_root", IN_SHOP).pid
+    deployer.output(*deploy)
+    deployer.output("service", "create", *CONFINED, IN_SHOP, "--name=shop_old", "host", *SLEEP)
+    result = deployer.ctl(*deploy)
+    assert (result.returncode, "no longer define shop_old, which" in result.stderr) == (1, True)
+
+
 @pytest.mark.usefixtures("deployer")
 def test_sandbox_rejects_an_alias_of_root(node):
     alias = "00"  # like a second name for UID 0, which the manager cannot recognize

@@ -8,7 +8,7 @@ import psutil
 import pytest
 
 from tests.support.manual.advice import follow
-from tests.support.nodes.cluster import RealNode
+from tests.support.nodes.cluster import RealNode, wait
 from tests.support.nodes.shell import Shell
 
 COMPOSE = """
@@ -252,21 +252,73 @@ def test_first_deployment_names_the_command_that_starts_a_node():
         assert "no node yet: run `swarmd start`" in Shell(node, node.root).run("deploy", 1)
 
 
-def test_renamed_service_needs_prune(shell):
-    shell.run("deploy")
-    (shell.directory / "compose.yml").write_text(COMPOSE.replace("web:", "site:"))
+JOB = "deploy: {mode: replicated-job}"
+REFUSAL = "the files no longer define shop_old, which would keep running"
+
+
+def write_old(shell, settings):
+    old = f"  old: {{image: host, network_mode: host, {settings}}}"
+    (shell.directory / "compose.yml").write_text(COMPOSE + old)
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        "command: sleep 2d",
+        f"command: sleep 2d, {JOB}",
+        f"command: echo, {JOB}, x-swarmd: {{schedule: '@yearly'}}",
+        f"command: echo, {JOB}, x-swarmd: {{run_at_boot: true}}",
+    ],
+    ids=["service", "active job", "schedule", "boot job"],
+)
+def test_deleted_service_must_be_stopped_or_pruned(node, shell, settings):
+    write_old(shell, settings)
+    shell.run("deploy --detach" if "2d" in settings else "deploy")
+    wait(lambda: "shop_old" in node.ctl("stack", "ps", "shop").stdout or "yearly" in settings)
+    (shell.directory / "compose.yml").write_text(COMPOSE.replace("1d", "3d"))
     for flags in ("--dry-run", ""):
-        assert "would run twice" in shell.run(f"deploy {flags}", 1)
-    shell.run("deploy --prune")
-
-
-def test_replaced_service_is_reported_until_it_is_pruned(shell):
-    shell.run("deploy")
-    (shell.directory / "compose.yml").write_text(
-        "services: {site: {image: host, command: sleep 2d}}"
-    )
+        output = shell.run(f"deploy {flags}", 1)
+        assert REFUSAL in " ".join(output.split())
+    assert "3d" not in node.ctl("service", "inspect", "shop_web").stdout
+    follow(node, output, "swarmd stop")
     for flags, warns in (("--dry-run", True), ("", True), ("--prune", False)):
-        assert ("shop_web is no longer in the files" in shell.run(f"deploy {flags}")) == warns
+        assert ("shop_old is no longer in the files" in shell.run(f"deploy {flags}")) == warns
+    assert "shop_old" not in node.ctl("service", "ls").stdout
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        f"command: echo, {JOB}",
+        f"command: echo, {JOB}, x-swarmd: {{schedule: '@yearly', schedule_paused: true}}",
+        "command: sleep 2d, deploy: {replicas: 0}",
+    ],
+    ids=["finished job", "paused schedule", "no replicas"],
+)
+def test_deleted_service_that_will_not_run_is_only_named(shell, settings):
+    write_old(shell, settings)
+    shell.run("deploy")
+    (shell.directory / "compose.yml").write_text(COMPOSE)
+    assert "shop_old is no longer in the files" in shell.run("deploy")
+
+
+def test_stack_deploy_leaves_a_deleted_service_as_docker_does(node, shell):
+    write_old(shell, "command: sleep 2d")
+    shell.run("deploy --detach")
+    (file := shell.directory / "compose.yml").write_text(COMPOSE)
+    result = node.ctl("stack", "deploy", "--detach", "-c", str(file), "shop")
+    assert (result.returncode, "shop_old is no longer in the files" in result.stderr) == (0, True)
+
+
+def test_service_of_an_inactive_profile_stays(node, shell, monkeypatch):
+    write_old(shell, "command: sleep 2d, profiles: [queue]")
+    with monkeypatch.context() as patch:
+        patch.setitem(node.environment, "COMPOSE_PROFILES", "queue")
+        shell.run("deploy")
+    assert len(processes := node.settled()) == 2
+    for flags in ("", "--prune --dry-run", "--prune"):
+        assert "shop_old" not in shell.run(f"deploy {flags}")
+    assert node.settled() == processes
 
 
 def test_deployment_names_the_jobs_that_run_again(shell):

@@ -261,7 +261,7 @@ def test_deployment_does_not_run_a_regrouped_program_twice(site):
     site.programs(web=SLEEP)
     site.deploy()
     site.write("group", "[group:site]\nprograms=web\n")
-    assert "would run twice" in site.deploy(status=1)
+    assert "the files no longer define" in site.deploy(status=1)
     site.deploy("--prune")
     wait(lambda: len(site.states()) == 1, "a single copy")
 

@@ -205,13 +205,14 @@ async def deploy(
     if not control.settings.hosts:
         linked_paths.label_services(desired, sources.project)
     _warn(*desired.notices, *excluded_node_warnings(desired, members, networks))
-    if not prune:
-        obsolete.check(desired, current, refuses_renames=options.is_daily)
     if options.is_daily:
         await new_programs.check(control, desired, members, waits=not (dry_run or options.detach))
     credentials = await _find_credentials(desired) if with_registry_auth else {}
-    settings = DeploySettings(prune, credentials, resolve_image, empty_data=empty_data)
+    settings = DeploySettings(
+        prune, credentials, resolve_image, empty_data=empty_data, refuses_obsolete=options.is_daily
+    )
     settings = await limited.check(control, desired, settings)
+    await obsolete.check(control, desired, current, settings)
     request.directory = as_text(sources.project)
     if dry_run:
         return await rollout.preview(control, desired, settings, members)
