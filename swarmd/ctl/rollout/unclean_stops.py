@@ -44,7 +44,7 @@ class UncleanStops:
 
         The deployment itself does not wait, so that it never delays a rollback.
         """
-        if not (ids := [service.id for service in services if domains.published_port(service)]):
+        if not (ids := [service.id for service in services if service.endpoint.ports]):
             return
         call = self._control.watch.Watch(_watch_request(ids))
         with contextlib.suppress(aio.AioRpcError, SwarmError, StopAsyncIteration, TimeoutError):
@@ -63,6 +63,7 @@ class UncleanStops:
             task
             for task in await list_tasks(self._control, service_ids=service_ids)
             if task.status.state == api.TaskState.RUNNING < task.desired_state
+            and domains.request_seconds(task)
         ]
         members = await list_all(self._control, "node") if stopping else []
         down = {node.id for node in members if nodes.is_down(node)}
