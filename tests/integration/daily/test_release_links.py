@@ -1,5 +1,6 @@
 """A project whose `current` link moves from one release to the next."""
 
+import shutil
 import tempfile
 from pathlib import Path
 
@@ -78,6 +79,17 @@ def test_rollback_and_then_the_link_restore_a_release(shop, follows_link):
     first = shop.release(1, working_dir)
     shop.run("deploy")
     assert shop.running() == [str(first)]
+
+
+def test_rollback_to_a_deleted_release_is_refused(shop):
+    first = shop.release(1)
+    shop.run("deploy")
+    second = shop.release(2)
+    shop.run("deploy")
+    shutil.rmtree(first)
+    assert f"{first} no longer exists" in shop.run("rollback shop", 1)
+    assert shop.running() == [str(second)]
+    shop.run("status --check")
 
 
 def test_stack_that_is_named_after_a_release_keeps_its_name(shop):

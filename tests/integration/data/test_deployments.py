@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from tests.integration.data.cluster import ctl, directory, listed, wait_error, wait_starts
+from tests.integration.data.cluster import ctl, directory, listed, wait_starts
 from tests.support.host.ports import free_port
 from tests.support.manual.advice import follow
 from tests.support.nodes.cluster import RealNode
@@ -50,9 +50,10 @@ def test_renamed_service_gets_its_data_and_a_rollback_does_not_start_empty(one):
     wait_starts(one, "a_mysql", "a", "b")
     assert listed(one, "a_db") == {}
 
-    result = one.ctl("stack", "rollback", "--detach", "a")
-    wait_error(one, "a_db", "was renamed to a_mysql.1")
-    follow(one, result.stdout + result.stderr, "swarmctl data rename")
+    processes, refusal = one.running(), one.ctl("stack", "rollback", "a")
+    assert (1, processes) == (refusal.returncode, one.running())
+    follow(one, refusal.stderr, "swarmctl data rename")
+    ctl(one, "stack", "rollback", "a")
     wait_starts(one, "a_db", "a", "b", "a")
 
     output = deploy(one, "a", "--prune", "--empty-data", mysql=program("b"))

@@ -101,34 +101,36 @@ def _obstacles(change: Change) -> Iterator[set[str]]:
 
 def _migration_rounds(change: Change) -> Iterator[set[str]]:
     remaining = set(change.migrations)
-    idle = _idle(change) if remaining else set()
     while remaining:
-        ready = {
+        current = {
             name
             for name in remaining
             if not any(change.follows(key, remaining - {name}) for key in change.with_needs([name]))
-        }
-        yield change.with_needs(ready or remaining) | idle
-        remaining -= ready or remaining
+        } or remaining
+        remaining = remaining - current
+        needed = change.with_needs(change.migrations - remaining)
+        idle = {name for name in _idle(change, current) if not change.follows(name, remaining)}
+        yield needed | {name for name in idle if change.needs[name] <= idle | needed}
 
 
-def _idle(change: Change) -> set[str]:
-    """Return the services whose start affects no program. A migration may need one, undeclared."""
+def _idle(change: Change, current: set[str]) -> Iterator[str]:
+    """Yield the services whose change affects no program, and runs no code before its migration.
+
+    A migration may need one without `depends_on`: to connect to it, or for its data or its node.
+    """
     claims = {name: pruning.claims(item.spec) for name, item in change.existing.items()}
     taken = set[object]().union(*claims.values())
-
-    def is_idle(name: str) -> bool:
-        spec, old = change.specs[name], change.existing.get(name)
-        if services.is_job(api.Service(spec=spec)) or change.follows(name, change.migrations):
-            return False
-        if taken & (pruning.claims(spec) - claims.get(name, set())):
-            return False
+    for name, spec in change.specs.items():
+        new, old = api.Service(spec=spec), change.existing.get(name)
+        if services.is_job(new) or taken & (pruning.claims(spec) - claims.get(name, set())):
+            continue
         if old is None:
-            return not change.pruned
-        return not any(map(tasks.is_running, change.tx.tasks.find(by.service(old.id))))
-
-    idle = set(filter(is_idle, change.specs))
-    return {name for name in idle if change.needs[name] <= idle}
+            is_idle, unawaited = not change.pruned, current - dependencies.awaited([new])
+        else:
+            own = change.tx.tasks.find(by.service(old.id))
+            is_idle, unawaited = not any(map(tasks.is_running, own)), current
+        if is_idle and not (change.members[name].is_migration or change.follows(name, unawaited)):
+            yield name
 
 
 def _pruned_services(change: Change) -> Iterator[set[str]]:

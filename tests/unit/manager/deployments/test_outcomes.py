@@ -49,7 +49,7 @@ async def test_failed_migration_ends_a_first_deployment(plane, rollback_on_failu
     deployment = await plane.run(*release(1), rollback_on_failure=rollback_on_failure)
     assert (Deployment.FAILED, 0) == (deployment.state, deployment.checkpoint.revision)
     assert deployment.cause.startswith("migrate: service failed: migrate.a")
-    assert plane.service("web") is None
+    assert [] == plane.versions()
 
 
 async def test_deployment_is_rolled_back_if_its_migration_loses_its_node(plane):

@@ -145,6 +145,7 @@ async def test_new_database_starts_beside_a_migration_that_does_not_declare_it(p
     )
     await plane.wait(10)
     assert {("db", 1), ("migrate", 1)} == plane.started
+    assert ["db", "migrate", "web"] == names(plane)  # Its data and constraints place the migration.
 
 
 async def test_start_of_a_stopped_stack_runs_its_migration_first(plane):
