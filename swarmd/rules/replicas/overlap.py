@@ -44,11 +44,10 @@ def _has(flags: Trait) -> Callable[[Traits], bool]:
 
 
 RULES: Final = (
-    Rule("It is a job, or has data", _has(Trait.JOB | traits.DATA), Occasion.BY_DEFAULT),
     Rule(
         "It is a job, or has data without `shared_data`",
         lambda own: own.must_finish,
-        Occasion.HUNG | Occasion.CHILDREN,
+        Occasion.BY_DEFAULT | Occasion.HUNG | Occasion.CHILDREN,
     ),
     Rule(
         "It has a data or state directory, without `shared_data`",
