@@ -238,7 +238,10 @@ def check_first_batch(cluster: ClusterModel, task: api.Task, now: float) -> Viol
         for other in others
     )
     is_abandoned = is_monitored and any(
-        not model.is_desired(other) or tasks.is_unreachable(other) or _left_update(cluster, other)
+        not model.is_desired(other)
+        or tasks.is_unreachable(other)
+        or _left_update(cluster, other)
+        or (not other.node_id and not all(map(nodes.can_keep_tasks, cluster.nodes.values())))
         for other in others
     )
     if others and coverage.applies("first-batch", {"abandoned": is_abandoned}) and is_monitored:

@@ -405,6 +405,7 @@ def restore_stack(
     *,
     warnings: MutableSequence[str],
     skipped: Collection[str] = (),
+    pruned: Collection[str] = (),
 ) -> list[Member]:
     """Restore a revision, and return the services that changed, have failed or still roll back."""
     now, before = times.seconds(note.time), by_name(tx, history.name)
@@ -437,7 +438,8 @@ def restore_stack(
         for service_id, name in sorted(result.removed.items(), key=lambda item: item[1])
     ]
     for name, service in sorted(by_name(tx, history.name).items()):
-        warnings.extend(job_notices.describe_schedule(before.get(name), service))
+        if name not in pruned:
+            warnings.extend(job_notices.describe_schedule(before.get(name), service))
         member = Member(pending=name in skipped)
         observe(tx, member, service)
         if name in finishing:

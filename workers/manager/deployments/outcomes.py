@@ -165,6 +165,7 @@ def _restore_checkpoint(tx: WriteTx, deployment: Deployment, now: float, rng: Ra
         rng,
         warnings=deployment.warnings,
         skipped=skipped,
+        pruned={member.name for member in deployment.members if member.change == Deployment.REMOVE},
     )
     members = {member.name: member for member in earlier if not member.pending}
     members |= {item.name: item for item in restored if item.change or item.name not in members}

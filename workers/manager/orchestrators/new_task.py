@@ -205,8 +205,11 @@ def belongs_to_update(task: api.Task, service: api.Service) -> bool:
     if max(tasks.created(task), TaskLabel.RELOAD.read(task)) >= started_at:
         return True
     # After the clock was set back, a task that was written since the start has an earlier time.
+    # So has the service, once the update has changed its status message.
+    before = started_at - MAX_SKEW_SECONDS
     is_later = task.meta.version.index > service.meta.version.index
-    return is_later and times.seconds(task.meta.updated_at) < started_at - MAX_SKEW_SECONDS
+    is_candidate = is_later or times.seconds(service.meta.updated_at) < before
+    return is_candidate and times.seconds(task.meta.updated_at) < before
 
 
 def _log_driver(spec: api.TaskSpec, cluster: api.Cluster | None) -> api.Driver | None:

@@ -316,7 +316,7 @@ def _rolled_back(tx: ReadTx, service: api.Service) -> list[api.Task]:
     return [
         task
         for key in removed
-        if tx.services.get(key) is None
+        if tx.services.get(key) is None or runs.is_scheduled(service)  # A job finishes its run.
         for task in tx.tasks.find(by.service(key))
         if holds_slot(tx, task)
     ]

@@ -130,6 +130,7 @@ class Rollout:
         self._urgent: dict[Key, Slot] = {}  # the dirty slots whose tasks are unhealthy
         self._get_node: NodeLookup = lambda _: None
         self._settled: dict[Key, float] = {}
+        self._clamped: dict[float, float] = {} if previous is None else previous._clamped  # noqa: SLF001
         # Each task as last seen running, since an exit overwrites its start time. None if starting.
         self.last_running: dict[str, api.Task | None] = (
             {} if previous is None else previous.last_running
@@ -192,7 +193,9 @@ class Rollout:
     def step(self, now: float) -> Step:
         """Return the actions to take now."""
         # Clamp timestamps so that setting the clock back cannot extend a wait.
-        self._settled = {key: min(since, now) for key, since in self._settled.items()}
+        for key, since in self._settled.items():
+            if since > now:
+                self._settled[key] = self._clamped[since] = min(self._clamped.get(since, now), now)
         self._observing_since = min(self._observing_since, now)
         # A health verdict counts now, because the exit may follow only after a long grace period.
         window = self._failure_window

@@ -125,9 +125,16 @@ async def test_published_port_conflicts(control: ControlServicer, store: Store) 
     assert (await publish("any-port", 0, "INGRESS")).id
 
 
+def _with_dynamic_port(tx, service_id):
+    service = tx.services.copy(service_id)
+    service.spec.endpoint.ports.add(target_port=80)
+    return tx.services.update(service)
+
+
 async def test_allocated_port_conflicts(control: ControlServicer, store: Store) -> None:
     port = api.PortConfig(published_port=30000, publish_mode="INGRESS")
     other = await stored_service(store, name="other", endpoint={"ports": [port]})
+    other = await store.update(lambda tx: _with_dynamic_port(tx, other.id))
     message = f"port '30000' is already in use by service 'other' ({other.id}) as an ingress port"
     call = create_service(control, endpoint={"ports": [port]})
     assert (INVALID, message) == await call_error(call)

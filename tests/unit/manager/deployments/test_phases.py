@@ -254,8 +254,8 @@ async def test_failed_deployment_resumes_a_pruned_schedule(plane):
     await plane.run(member("web", 1), schedule("bill", 1))
     before = plane.service("bill")
     plane.broken.add(("web", 2))
-    await plane.run(member("web", 2), schedule("invoice", 2), **AUTOMATIC)
-    assert ["bill", "web"] == names(plane)
+    deployment = await plane.run(member("web", 2), schedule("invoice", 2), **AUTOMATIC)
+    assert (["bill", "web"], []) == (names(plane), deployment.warnings)
     assert (before.id, before.spec) == (plane.service("bill").id, plane.service("bill").spec)
 
 
@@ -270,6 +270,19 @@ async def test_rollback_lets_a_job_that_it_removes_finish(plane):
     await plane.report(*plane.running(plane.service("bill")), State.COMPLETE)
     assert (Deployment.SUCCEEDED, ["web"]) == ((await plane.finish(rollback)).state, names(plane))
     assert dict.fromkeys((1, 2, 3), "succeeded") == await plane.outcomes()
+
+
+async def test_restored_job_waits_for_the_run_of_its_successor(plane):
+    plane.slow.add(("invoice", 2))
+    await plane.run(schedule("bill", 1))
+    await plane.run(schedule("invoice", 2), prune=True)
+    await plane.wait(65)
+    await plane.begin(action=Deployment.ROLLBACK)
+    await plane.wait(70)
+    assert {("invoice", 2)} == plane.started
+    await plane.report(*plane.running(plane.service("invoice")), State.COMPLETE)
+    await plane.wait(5)
+    assert ("bill", 1) in plane.started
 
 
 async def test_cancellation_lets_the_run_of_a_new_schedule_finish(plane):

@@ -142,10 +142,9 @@ async def test_no_rollback_returns_to_a_failed_deployment(plane, name):
     plane.broken.add(("web", 3))
     for version in (1, 2, 3):
         await plane.run(member("web", version), member("worker", version), rollback_on_failure=True)
-    assert (
-        f"stays at revision 4; to go further back, see `swarmctl service history {name}`"
-        in (await target(plane, name)).nothing_to_undo
-    )
+    advice = f"stays at revision 4; to go further back, see `swarmctl service history {name}`"
+    with pytest.raises(FailedPreconditionError, match=advice):
+        await target(plane, name)
     with pytest.raises(FailedPreconditionError, match="revision 3, which has failed"):
         await plane.roll_back(name)
     await plane.restore(3, name)
