@@ -80,4 +80,4 @@ class Alerts:
 
 
 def _program(alert: dict) -> str:
-    return alert["service"].removeprefix("shop_").removeprefix("books_")
+    return alert["service"].removeprefix("shop_").removeprefix("books_").removeprefix("crm_")

@@ -102,7 +102,8 @@ def broken_deploy(world: World, args: Arguments) -> World | None:
 def roll_back(world: World, args: Arguments) -> World | None:
     if not world.previous_books:
         return None
-    if any(job.is_stopped for job in (*world.jobs.values(), *world.previous_books.jobs.values())):
+    jobs = (*world.books.jobs.values(), *world.previous_books.jobs.values())
+    if any(job.is_stopped for job in jobs):
         return None
     removed = {job.name: job for job in world.previous_books.jobs.values()}
     return replace(_apply(world, world.previous_books, removed), previous_books=world.books)

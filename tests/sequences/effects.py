@@ -20,6 +20,8 @@ class Arguments(NamedTuple):
     books: Books | None
     """The Compose file of `books`, if the command deploys it."""
     has_migration_job: bool
+    shape: Mapping[str, str] | None
+    """The releases that the command asks of the services of `crm`."""
 
 
 Effect = Callable[[World, Arguments], World | None]
@@ -37,6 +39,8 @@ def remove(world: World, args: Arguments) -> World | None:
     services = {name: old for name, old in world.services.items() if name not in removed}
     if not removed.keys().isdisjoint(STACK):
         world = replace(world, previous=None, is_undone=False)
+    if args.target == "crm":
+        world = replace(world, previous_shape=None)
     return replace(world, services=services)
 
 

@@ -19,7 +19,7 @@ from tests.sequences.steps import Call, Step
 _MAX_PAUSE_SECONDS: Final = 8
 # The table takes a quarter of the CPU time of --json.
 _ROW: Final = re.compile(
-    r"(?m)^(?:shop_|site_|books_)?(?!endpoint)([a-z]+)  +([a-z ]+?)  +(?:-|(\d+)/\d+) "
+    r"(?m)^(?:shop_|site_|books_|crm_)?(?!endpoint)([a-z]+)  +([a-z ]+?)  +(?:-|(\d+)/\d+) "
 )
 
 

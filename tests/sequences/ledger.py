@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from tests.sequences.model import PERIOD_SECONDS, ViolationError
+from tests.sequences.model import PERIOD_SECONDS, RENAMED, ViolationError
 
 FILE: Final = "ledger"
 # A shell that a signal ends does not run this trap.
@@ -104,6 +104,10 @@ class Accounts:
             if cause is None:
                 rule = self._name_violation(entry, status)
                 raise ViolationError(f"{rule}\n{describe([*earlier[-3:], entry])}")
+            renamed = [each for each in entries[:index] if each.job == RENAMED.get(entry.job)]
+            if renamed and not due_times(renamed[-1].time, entry.time):
+                rule = "a job ran under both of its names"
+                raise ViolationError(f"{rule}\n{describe([renamed[-1], entry])}")
             cause.attempts += 1
             self._current[entry.job] = cause
             self._checked = index + 1

@@ -9,6 +9,13 @@ STACK: Final = ("db", "migrate", "nightly", "web", "worker")
 SITE: Final = ("queue", "mailer")
 """The programs of the supervisord.conf."""
 REPLICAS: Final = {"bot": 1, "db": 1, "migrate": 0, "nightly": 0, "web": 2, "worker": 2}
+FRONTS: Final = ("front", "portal")
+TALLIES: Final = ("tally", "report")
+_RENAMES: Final = (FRONTS, TALLIES, ("sender", "courier"))
+RENAMED: Final = {old: new for names in _RENAMES for old, new in (names, names[::-1])}
+"""The other name of each service of `crm` that the steps rename."""
+CRM: Final = ("schema", "debug", *RENAMED)
+CRM_JOBS: Final = ("schema", *TALLIES)
 PERIOD_SECONDS: Final = 10
 """The time between two runs of the frequent schedule."""
 
@@ -28,7 +35,7 @@ class Replica(NamedTuple):
 
 def names_of(target: str) -> tuple[str, ...]:
     """Return the services of a target such as `shop`, `shop_web`, `web` or `web.2`."""
-    stacks = {"shop": STACK, "site": SITE}
+    stacks = {"shop": STACK, "site": SITE, "crm": CRM}
     return stacks.get(target, (target.removeprefix("shop_").partition(".")[0],))
 
 
@@ -67,7 +74,7 @@ class Schedule(enum.Enum):
 
 @dataclass(frozen=True)
 class Job:
-    """A job of the stack `books`. The last three fields are not part of the Compose file."""
+    """A job of `books` or `crm`. The last three fields are not part of the Compose file."""
 
     name: str
     release: str
@@ -122,11 +129,25 @@ class World:
     books: Books | None = None
     previous_books: Books | None = None
     """What a rollback of `books` restores, if that is known."""
+    previous_shape: Mapping[str, str] | None = None
+    """What a rollback of `crm` restores, if that is known."""
 
     @property
     def jobs(self) -> dict[str, Job]:
-        """The jobs of `books` by name."""
-        return {job.name: job for job in self.books.jobs.values()} if self.books else {}
+        """The jobs of `books` and `crm` by name."""
+        jobs = {job.name: job for job in self.books.jobs.values()} if self.books else {}
+        for name, service in self.select("crm").items():
+            job = Job(name, service.release, is_stopped=service.is_stopped)
+            if name in TALLIES:
+                job = replace(job, schedule=Schedule.FREQUENT, had_schedule=True)
+            if name in CRM_JOBS:
+                jobs[name] = job
+        return jobs
+
+    @property
+    def shape(self) -> dict[str, str]:
+        """The releases of the services of `crm`."""
+        return {name: service.release for name, service in self.select("crm").items()}
 
     @property
     def releases(self) -> dict[str, str]:
@@ -156,4 +177,5 @@ class World:
 
     def without_history(self) -> Self:
         services = {name: replace(old, previous=None) for name, old in self.services.items()}
-        return replace(self, services=services, previous=None, is_undone=False, previous_books=None)
+        unknown = dict.fromkeys(("previous", "previous_books", "previous_shape"))
+        return replace(self, services=services, is_undone=False, **unknown)

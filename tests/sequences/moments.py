@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Final
 
 from tests.sequences import application, ledger
+from tests.sequences.model import FRONTS
 from tests.sequences.processes import Process
 from tests.sequences.server import Server
 
@@ -49,6 +50,10 @@ class Progress:
             return programs
         return {each for each in programs if not each.replica.belongs_to(self._target or "shop")}
 
+    def has_replaced_front(self) -> bool:
+        fronts = {each for each in self.server.programs if each.replica.name in FRONTS}
+        return bool(fronts) and fronts.isdisjoint(self.before)
+
     def has_replaced_service(self) -> bool:
         remaining = {program.replica.name for program in self.before & self.server.programs}
         return any(
@@ -60,13 +65,17 @@ EARLY: Final = "connected"
 """The only moment at which the manager may not have stored the operation yet."""
 DONE: Final = "done"
 """Just after the command has ended."""
+SWITCHING: Final = "switching"
+"""The web server of `crm` has only its new release."""
 DURING_RUN: Final = ("migrating", "running")
 MOMENTS: Final[dict[str, Callable[[Progress], object]]] = {
     EARLY: lambda progress: any(client.has_socket() for client in progress.clients()),
     "stopping": lambda progress: progress.server.find(application.STOPPING_CHILD),
     "exited": lambda progress: progress.before - progress.server.programs,
     "started": Progress.started,
-    "migrating": lambda progress: progress.has_begun_run("migrate"),
+    "migrating": lambda progress: any(map(progress.has_begun_run, ("migrate", "schema"))),
+    "building": lambda progress: progress.server.find(application.BUILD),
+    SWITCHING: Progress.has_replaced_front,
     "running": Progress.has_begun_run,
     "failed": lambda progress: progress.started() - progress.server.programs,
     "replaced": Progress.has_replaced_service,

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from tests.sequences import books, effects
-from tests.sequences.model import STACK, Node, Schedule
+from tests.sequences import books, effects, shapes
+from tests.sequences.model import CRM, STACK, Node, Schedule
 
 
 @dataclass(frozen=True)
@@ -28,6 +28,8 @@ class Operation:
     """For a first deployment, False makes the migration an ordinary service."""
     edits_books: books.Edit | None = None
     """How the user first changes the Compose file of `books`."""
+    edits_shape: shapes.Edit | None = None
+    """What it asks of the services of `crm`."""
     requests: bool = False
     """Whether it requests a run of the target."""
     cancels: bool = False
@@ -36,6 +38,10 @@ class Operation:
     """What is wrong with the target's new release. The command must then fail."""
     fails: bool = False
     """Whether the command must fail, although it has no defect."""
+    fails_early: bool = False
+    """Whether it must fail before it has touched a program."""
+    names: Sequence[str] = ()
+    """What its output must contain."""
     disturbs: Sequence[str] = ()
     """The other services that it may restart."""
     is_open: bool = False
@@ -66,20 +72,40 @@ _NAMES: Final = ("shop", "worker", "web", "db", "bot", "web.1", "web.2")
 _STARTING: Final = ("started", "connected")
 _STOPPING: Final = ("stopping", "connected", "exited")
 _FAILING: Final = ("started", "connected", "failed")
-_DEPLOY_BOOKS: Final = "swarmd deploy --prune {release}.yml"
+_PRUNE: Final = "swarmd deploy --prune {release}.yml"
 _RUN_JOB: Final = "swarmd restart books_{name}"
 _JOBS: Final = ("billing", "export", "sync")
 _RUNNING: Final = ("running", "connected")
+_PHASES: Final = ("stopping", "building", "migrating", "started", "switching")
+_RENAMED: Final = ("sender", "front", "tally")
+_OPTIONAL: Final = ("sender", "courier", "tally", "report", "debug")
 
 
-def _failing(line: str) -> str:
-    return f"sh -c 'touch {{name}}-outage; trap \"rm {{name}}-outage\" EXIT; {line}'"
+def _failing(line: str, subject: str = "{name}") -> str:
+    return f"sh -c 'touch {subject}-outage; trap \"rm {subject}-outage\" EXIT; {line}'"
+
+
+def _crm(edit: shapes.Edit | None, *targets: str, effect=shapes.deploy, **fields) -> Operation:
+    """Return a command for `crm`. If it is rolled back, it may restart all of its services."""
+    may_fail = fields.keys() & {"moments", "defect", "fails"}
+    common = {"line": _PRUNE, "moments": (), "enumerated": 0, "disturbs": CRM if may_fail else ()}
+    return Operation(effect=effect, targets=targets or [""], edits_shape=edit, **common | fields)
+
+
+def _broken_crm(defect: str, *moments: str) -> Operation:
+    fields = {"defect": defect, "moments": moments, "fails_early": defect != "unhealthy"}
+    return _crm(shapes.rename, *_RENAMED, effect=shapes.fail, weight=3, **fields)
+
+
+def _refused(edit: shapes.Edit, *targets: str) -> Operation:
+    fields = {"fails": True, "fails_early": True, "names": ("--prune", "swarmd stop")}
+    return _crm(edit, *targets, line=_DEPLOY, effect=shapes.refuse, **fields)
 
 
 def _edit(edit: books.Edit, *targets: str, effect=books.deploy, **fields) -> Operation:
     """Return a deployment of `books` that, unless it has `moments`, starts no process."""
     common = {"moments": (), "power_moment": "" if "moments" in fields else "connected"}
-    return Operation(_DEPLOY_BOOKS, effect, targets or [""], edits_books=edit, **common | fields)
+    return Operation(_PRUNE, effect, targets or [""], edits_books=edit, **common | fields)
 
 
 def _job(line: str, effect: effects.Effect, *targets: str, **fields) -> Operation:
@@ -240,7 +266,7 @@ OPERATIONS: Final = {
     ),
     "open-books": _edit(books.create, enumerated=0, weight=60),
     "open-failing-books": Operation(
-        _failing(_DEPLOY_BOOKS),
+        _failing(_PRUNE),
         books.deploy,
         ["export"],
         edits_books=books.create,
@@ -266,7 +292,7 @@ OPERATIONS: Final = {
     ),
     "relink-job": _edit(books.relink_job, *_JOBS),
     "change-cache": _edit(
-        books.change_cache, "cache", moments=("stopping", "started"), repair=_DEPLOY_BOOKS, weight=4
+        books.change_cache, "cache", moments=("stopping", "started"), repair=_PRUNE, weight=4
     ),
     "schedule": _edit(books.set_schedule(Schedule.FREQUENT), "billing", "export", weight=10),
     "schedule-rarely": _edit(books.set_schedule(Schedule.RARE), "billing", "sync", weight=1),
@@ -302,6 +328,57 @@ OPERATIONS: Final = {
     "start-job": _job(
         "swarmd start books_{name}", books.set_stopped(is_stopped=False), "billing", weight=12
     ),
+    "crm-open": _crm(shapes.create, weight=200),
+    "crm-release": _crm(shapes.renew, moments=_PHASES),
+    "crm-rename": _crm(shapes.rename, *_RENAMED, moments=_PHASES, enumerated=1, weight=6),
+    "crm-only-rename": _crm(shapes.only_rename, *_RENAMED, weight=3),
+    "crm-drop": _crm(shapes.drop, *_OPTIONAL, moments=_PHASES, weight=4),
+    "crm-add": _crm(shapes.add, "sender", "tally", moments=_PHASES, weight=12),
+    "crm-profile": _crm(shapes.add, "debug", line=f"env COMPOSE_PROFILES=debug {_DEPLOY}"),
+    "crm-unpruned": _crm(shapes.renew, line=_DEPLOY, effect=shapes.deploy_without_prune),
+    "crm-unpruned-drop": _refused(shapes.drop, *_OPTIONAL),
+    "crm-unpruned-rename": _refused(shapes.rename, *_RENAMED),
+    "crm-leave": _crm(
+        shapes.drop, *_OPTIONAL, line=_DEPLOY, effect=shapes.deploy_without_prune, weight=20
+    ),
+    "crm-broken-build": _broken_crm("unbuildable", "building"),
+    "crm-broken-migration": _broken_crm("crashing", "building", "migrating"),
+    "crm-unhealthy": _broken_crm("unhealthy", "stopping", "started"),
+    "crm-rollback": _crm(
+        shapes.go_back,
+        line="swarmd rollback crm",
+        effect=shapes.roll_back,
+        moments=("stopping", "started"),
+        weight=10,
+    ),
+    "crm-failing-rollback": _crm(
+        shapes.go_back,
+        line=_failing("swarmd rollback crm", "{shape[schema]}"),
+        effect=shapes.failing_rollback,
+        fails=True,
+        weight=4,
+    ),
+    "crm-rollback-to": _crm(
+        shapes.keep,
+        line="swarmd rollback --to {revision} crm",
+        effect=shapes.roll_back_to,
+        weight=0,
+    ),
+    "crm-stop": _crm(
+        None,
+        *_OPTIONAL,
+        line="swarmd stop crm_{target}",
+        effect=shapes.set_stopped(is_stopped=True),
+        cancels=True,
+    ),
+    "crm-start": _crm(
+        None,
+        *_OPTIONAL,
+        line="swarmd start crm_{target}",
+        effect=shapes.set_stopped(is_stopped=False),
+        weight=20,
+    ),
+    "crm-rm": _crm(None, "crm", line="swarmd rm crm", effect=effects.remove, weight=1),
     "node-start": _node("swarmd start", _START, "agent-started", Node.STOPPED, Node.BACKGROUND),
     "node-run": _node(
         FOREGROUND, effects.set_node(Node.FOREGROUND), "agent-started", Node.STOPPED, weight=4
@@ -341,6 +418,7 @@ PAIRS: Final = (
     "deploy & restart bot @connected",
     "deploy & rm shop @started",
     "deploy-migration & rollback shop @migrating",
+    "deploy-migration & rm shop @migrating",
     "deploy-unhealthy web & rollback shop @started",
     "deploy-crashing worker & deploy @started",
     "rm shop & first-deploy @stopping",
@@ -360,3 +438,13 @@ PAIRS: Final = (
     "await-run billing & run-job billing @running",
 )
 """Two commands at once. Some other pairs are documented to leave a part of a deployment."""
+QUEUES: Final = (
+    "crm-release & crm-rename sender & crm-release & crm-rename tally @migrating",
+    "crm-rename front & crm-release & crm-rename sender @migrating",
+    "crm-unhealthy sender & crm-release & crm-release @migrating",
+    "crm-rename sender & crm-rollback-to @migrating",
+    "crm-release & crm-release & crm-rollback-to @switching",
+    "crm-rename tally & crm-rollback-to @switching",
+    "crm-release & crm-rm crm @migrating",
+)
+"""Commands that arrive during a deployment of `crm`."""

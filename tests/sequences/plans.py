@@ -8,8 +8,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from tests.sequences.faults import FAULTS, Harm
+from tests.sequences.model import Node
 from tests.sequences.moments import DONE, DURING_RUN
-from tests.sequences.operations import OPERATIONS, PAIRS, Operation
+from tests.sequences.operations import OPERATIONS, PAIRS, QUEUES, Operation
 from tests.sequences.player import Player
 from tests.sequences.steps import predict
 from tests.support.faults import power
@@ -21,6 +22,7 @@ _BETWEEN: Final = [f"!{name}" for name, fault in FAULTS.items() if fault.between
 _COMMANDS: Final = [
     f"{name} {target}".strip() for name, row in OPERATIONS.items() for target in row.targets
 ]
+_CRM: Final = "crm-"
 _MAX_PREPARATIONS: Final = 3
 _CASES_PER_NODE: Final = len(_DURING)
 DISKS: Final = list(power.KINDS)
@@ -60,6 +62,8 @@ def power_cuts(disk: str, pattern: str = "", *, rootless: bool = False) -> list[
 
 def _divide(cases: Iterable[str], pattern: str, disks: Iterator[str], rootless: bool) -> list[Plan]:
     cases = [case for case in cases if re.search(pattern, case)]
+    if rootless:  # Only root can publish a port.
+        cases = [case for case in cases if not case.startswith(_CRM)]
     chunks = [cases[at : at + _CASES_PER_NODE] for at in range(0, len(cases), _CASES_PER_NODE)]
     return [
         Plan(f"from '{chunk[0]}' on {disk}", list(map(_prepared, chunk)), disk, rootless)
@@ -70,14 +74,17 @@ def _divide(cases: Iterable[str], pattern: str, disks: Iterator[str], rootless: 
 def seeded(seed: int, length: int, *, rootless: bool = False) -> Plan:
     """Draw steps. The node of every fourth seed runs without root.
 
-    Every third begins with a migration that is an ordinary service.
+    Every third begins with a migration that is an ordinary service. Odd seeds also change the shape
+    of `crm`, in half of their steps.
     """
     rng = random.Random(seed)
+    share = 0.5 if seed % 2 and not rootless else 0
 
     def case(player: Player) -> Iterator[str]:
         if not player.steps:
             yield from _OPENING if seed % 3 else ("create bot", "first-deploy-awaited")
-        while not player.can_play(step := _draw(rng)):
+        is_crm = rng.random() < share and player.worlds[0].node is not Node.STOPPED
+        while not player.can_play(step := _draw(rng, is_crm=is_crm)):
             pass
         yield step
 
@@ -130,11 +137,14 @@ def _shortest_way(player: Player, goal: str) -> list[str]:
     raise AssertionError(f"no commands make '{goal}' apply")
 
 
-def _draw(rng: random.Random) -> str:
-    (special,) = rng.choices([_BETWEEN, PAIRS, None], [6, 4, 90])
+def _draw(rng: random.Random, *, is_crm: bool) -> str:
+    (special,) = rng.choices(
+        [_BETWEEN, PAIRS, QUEUES, None], [0, 0, 5, 95] if is_crm else [6, 4, 0, 90]
+    )
     if special:
         return rng.choice(special)
-    (name,) = rng.choices(list(OPERATIONS), [row.weight for row in OPERATIONS.values()])
+    names = [name for name in OPERATIONS if name.startswith(_CRM) == is_crm]
+    (name,) = rng.choices(names, [OPERATIONS[name].weight for name in names])
     operation = OPERATIONS[name]
     command = f"{name} {rng.choice(operation.targets)}".strip()
     if operation.moments and rng.random() < 0.5:

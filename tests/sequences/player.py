@@ -4,13 +4,14 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from tests.sequences import application, books
+from tests.sequences import application, books, queues
 from tests.sequences.alerts import Alerts
+from tests.sequences.client import Client
 from tests.sequences.faults import Harm
 from tests.sequences.host import Command
 from tests.sequences.judge import Judge
 from tests.sequences.model import Node, ViolationError, World
-from tests.sequences.moments import DONE, DURING_RUN, EARLY, MOMENTS, Progress
+from tests.sequences.moments import DONE, DURING_RUN, EARLY, MOMENTS, SWITCHING, Progress
 from tests.sequences.operations import FOREGROUND
 from tests.sequences.rollbacks import Rollbacks
 from tests.sequences.runs import Runs
@@ -32,6 +33,8 @@ class Player:
         self._judge = Judge(server, self._runs)
         self._alerts = Alerts(server)
         self._rollbacks = Rollbacks(server)
+        self._client = Client(server)
+        self._revision = ""
         self._follows_failure = False
 
     def can_play(self, text: str) -> bool:
@@ -46,6 +49,7 @@ class Player:
         self._judge.check_processes(self.worlds, "the processes changed between two steps")
         known_alerts = len(self._alerts.read())
         self._runs.begin(step, self.worlds)
+        self._client.begin(step, self.worlds)
         commands, expected_alerts = self._execute(step)
         if len(commands) == 1:
             self._runs.check_ran(*step.calls, self.worlds, *commands)
@@ -70,7 +74,11 @@ class Player:
         self._rollbacks.remember(self.worlds)
         self._judge.check_bystanders(step, before)
         self._judge.check_data()
-        has_defect = any(call.operation.defect for call in step.calls)
+        self._client.end(self.worlds)
+        has_defect = any(
+            call.operation.defect or (call.args.shape and call.operation.fails)
+            for call in step.calls
+        )
         is_harmless = step.moment == DONE and not expected_alerts  # Nothing was running.
         self._alerts.check(
             known_alerts,
@@ -86,8 +94,12 @@ class Player:
             self._inject(step, progress := Progress(server), node)
             return [], progress.expected_alerts
         call, *others = step.calls
-        if step.harm is Harm.HOST and step.moment in DURING_RUN:
-            (server.host.directory / application.HOLD_FILE).touch()
+        name = application.BUSY_FILE if step.moment == SWITCHING else application.HOLD_FILE
+        hold = server.host.directory / name
+        if step.is_queue or (step.harm is Harm.HOST and step.moment in DURING_RUN):
+            hold.touch()
+        if any("{revision}" in each.operation.line for each in others):
+            self._revision = queues.find_revision(server)
         command = self._start(call)
         if command.line == FOREGROUND and not step.fault:
             return [], set()
@@ -103,8 +115,9 @@ class Player:
                 progress.expected_alerts.clear()  # The node may have been stopped or not.
         if call.operation.fails:  # Retries without a limit would look like a command that hangs.
             server.watch(server.timeout, lambda: self._runs.check_causes() or _is_done(command))
-        commands = [server.finish(each) for each in [command, *map(self._start, others)]]
-        return commands, progress.expected_alerts
+        commands = [command, *(self._start_next(step, other) for other in others)]
+        hold.unlink(missing_ok=True)
+        return list(map(server.finish, commands)), progress.expected_alerts
 
     def _inject(self, step: Step, progress: Progress, node: Node) -> None:
         running = self._runs.list_running() if step.harm is Harm.HOST else []
@@ -117,11 +130,19 @@ class Player:
         file = host.directory / f"{args.release}.yml"
         if args.books:
             application.write_books(file, args.books)
+        elif args.shape:
+            application.write_crm(file, args.shape)
         elif "{release}.yml" in call.operation.line:
             application.write_stack(file, args.file, has_migration_job=args.has_migration_job)
         if call.operation.edit:
             application.edit_site(host, call.operation.edit, call.args.target, call.args.release)
-        return host.start(call.format(call.operation.line, host.directory))
+        return host.start(call.format(call.operation.line, host.directory, self._revision))
+
+    def _start_next(self, step: Step, call: Call) -> Command:
+        command = self._start(call)
+        if step.is_queue:
+            queues.await_arrival(self._server, step, call, command)
+        return command
 
     def _after_command(self, step: Step, command: Command) -> list[World]:
         (call,) = step.calls
@@ -158,9 +179,11 @@ class Player:
 
     def _after_pair(self, step: Step, commands: Sequence[Command]) -> list[World]:
         """Expect the effect of one command after the other. The second may make the first fail."""
-        first, second = commands
+        first, *_, second = commands
         _check_status(step.calls[0], first, must_succeed=False)
-        _check_status(step.calls[1], second, must_succeed=True)
+        _check_status(step.calls[-1], second, must_succeed=True)
+        if step.is_queue:
+            queues.check(step, commands)
         orders = [step.calls]
         if step.moment == EARLY:
             orders.append(step.calls[::-1])
@@ -191,6 +214,8 @@ def _check_status(call: Call, command: Command, *, must_succeed: bool) -> None:
     must_fail = call.operation.defect or call.operation.fails
     if must_fail and not command.status:
         raise ViolationError(f"exit status 0 for a broken release\n{command}")
+    if not all(words in " ".join(command.output.split()) for words in call.operation.names):
+        raise ViolationError(f"an error does not name its remedy\n{command}")
     has_no_target = call.operation.is_open and _NO_TARGET.search(command.output)
     if must_succeed and command.status and not (must_fail or has_no_target):
         raise ViolationError(f"a command failed\n{command}")

@@ -37,7 +37,7 @@ class Rollbacks:
             raise ViolationError(f"{rule}\n{describe(self._moved(before))}\n{command}")
         # What a stopped service runs next shows only in a later step, where the model checks it.
         is_visible = step.harm is Harm.NONE and not self._has_stopped_services
-        is_visible &= " books" not in command.line  # It may restore only jobs.
+        is_visible &= not command.line.endswith((" books", " crm"))  # It may restore only jobs.
         if is_visible and "Rolled back" in command.output and _runs(before) == _runs(after):
             raise ViolationError(f"a rollback has changed nothing\n{command}")
 

@@ -11,7 +11,7 @@ from tests.sequences import application, ledger
 from tests.sequences.faults import Harm
 from tests.sequences.host import Command
 from tests.sequences.ledger import Accounts, Cause, Entry, Kind
-from tests.sequences.model import Job, Node, Schedule, ViolationError, World
+from tests.sequences.model import CRM, Job, Node, Schedule, ViolationError, World
 from tests.sequences.records import Disruption, Records
 from tests.sequences.server import Server
 from tests.sequences.steps import Call, Step
@@ -32,6 +32,8 @@ class Runs:
         self._worlds: Sequence[World] = ()
         """The states before and after the current step."""
         self._unexplained: dict[str, set[float]] = defaultdict(set)
+        self._active: list[Entry] = []
+        """The runs that were active when the current step began."""
         self._interrupted: list[Entry] = []
         self._disruptions: list[Disruption] = []
         self._unreported: set[str] = set()
@@ -39,11 +41,11 @@ class Runs:
 
     def begin(self, step: Step, worlds: Sequence[World]) -> None:
         self._count_due_times()
-        self._step, self._began_at, self._worlds = step, time.time(), list(worlds)
-        for call in step.calls:
+        self._step, self._began_at, self._worlds = step, time.time(), step.passes(worlds)
+        self._active = self.list_running()
+        for call in step.winners:
             self.allow(call, worlds)
             worlds = [call.apply(world) or world for world in worlds]
-            self._worlds += worlds
         for job in self._jobs() if step.harm is Harm.HOST else ():
             # A job with `run_at_boot` also starts over after an interruption.
             if job.runs_at_boot and (step.fault.boots or self._has_cause(job.name)):
@@ -126,6 +128,7 @@ class Runs:
     def end(self, worlds: Sequence[World]) -> set[str]:
         """Judge a step that has settled. Return the jobs that must send an alert."""
         self._check_boot()
+        self._check_finished(worlds)
         self.check_causes()
         entries = self.read()
         migration = {"migrate"} if self._is_migration_doubtful() else set()
@@ -151,7 +154,7 @@ class Runs:
         self, call: Call, world: World, *, is_certain: bool = False
     ) -> Iterator[tuple[str, Kind, str, int]]:
         """Yield the job, kind, release and retries of each run that a command may start."""
-        operation, (target, _, file, books, has_migration_job) = call.operation, call.args
+        operation, (target, _, file, books, has_migration_job, shape) = call.operation, call.args
         if operation.requests and target == "nightly":
             yield target, Kind.REQUEST, world.releases[target], 0
         elif operation.requests:
@@ -162,6 +165,10 @@ class Runs:
             is_needed = entry and entry.release == release and entry.status != 0
             if release != world.releases.get("migrate") or (is_needed and not is_certain):
                 yield "migrate", Kind.DEPLOYMENT, release, int(has_migration_job)
+        elif shape and shape["schema"] != world.shape.get("schema"):
+            is_built = operation.defect != "unbuildable" and not operation.fails
+            if is_built and "rollback" not in operation.line:
+                yield "schema", Kind.DEPLOYMENT, shape["schema"], 0
         for job in books.jobs.values() if books else ():
             old, entry = world.jobs.get(job.name), self._newest(job.name)
             if job.schedule or (old and old.had_schedule):
@@ -237,6 +244,22 @@ class Runs:
             if job.runs_at_boot and is_kept and not server.watch(server.timeout, has_run):
                 raise ViolationError(f"a job did not run at boot\n{job.name}")
 
+    def _check_finished(self, worlds: Sequence[World]) -> None:
+        """Check that no command has ended a migration, or the run of a pruned job."""
+        step, server = self._step, self._server
+        if step.ends_tasks or step.harm is Harm.PROGRAM:
+            return
+        names = {"migrate", "schema"}
+        if any(call.args.books or call.args.shape for call in step.calls[-1:]):
+            names |= {job.name for job in self._jobs()} - {n for w in worlds for n in w.jobs}
+
+        def find_unfinished() -> list[Entry]:
+            entries = (each for each in self.read() if each.job in names and each.status is None)
+            return [each for each in entries if each in self._active or each.time > self._began_at]
+
+        if not server.watch(server.timeout, lambda: not find_unfinished()):
+            raise ViolationError(f"a command ended a run\n{ledger.describe(find_unfinished())}")
+
     def _check_records(self, versions: Sequence[Job]) -> None:
         """Wait for the report of each new entry and of each due time that has passed."""
         server, name = self._server, versions[0].name
@@ -251,7 +274,8 @@ class Runs:
         deadline = time.monotonic() + server.timeout
         while True:
             read_at = time.time()
-            report = server.succeed(f"swarmd explain {application.BOOKS}_{name} --format json")
+            stack = "crm" if name in CRM else application.BOOKS
+            report = server.succeed(f"swarmd explain {stack}_{name} --format json")
             records = Records(json.loads(report.output))
             self.check_causes()
             entries = [entry for entry in self.read() if entry.job == name]

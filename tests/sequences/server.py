@@ -8,7 +8,7 @@ from typing import Final
 
 from tests.sequences import application, ledger
 from tests.sequences.host import Command, Host
-from tests.sequences.model import Replica, ViolationError, describe
+from tests.sequences.model import CRM, FRONTS, RENAMED, Replica, ViolationError, describe
 from tests.sequences.processes import Process, matching, scan
 
 _POLL_SECONDS: Final = 0.1
@@ -77,10 +77,11 @@ class Server:
         return command
 
     def _check_overlap(self) -> None:
-        """Allow two copies only of `web`, which is start-first. A scan is not atomic."""
+        """Allow two copies only of the web servers, which are start-first. A scan is not atomic."""
         replicas = [program.replica for program in self.programs if program.is_alive()]
-        slots = [(name, slot) for name, slot, _ in replicas if name != "web"]
-        if len(slots) != len(set(slots)):
+        slots = [(name, slot) for name, slot, _ in replicas if name not in ("web", *FRONTS)]
+        names = {replica.name for replica in replicas}
+        if len(slots) != len(set(slots)) or any(RENAMED.get(name) in names for name in names):
             raise ViolationError(f"two copies at once\n{describe(replicas)}")
 
     def _check_schema(self) -> None:
@@ -89,3 +90,8 @@ class Server:
         for program in self.programs:
             if program.environment.get("SCHEMA") not in (None, *completed):
                 raise ViolationError(f"started before its migration\n{describe([program.replica])}")
+        migrated = {each.release for each in entries if (each.job, each.status) == ("schema", 0)}
+        runs = [Replica(each.job, 1, each.release) for each in entries if each.job != "schema"]
+        for replica in (*runs, *(program.replica for program in self.programs)):
+            if replica.name in CRM and replica.release not in migrated:
+                raise ViolationError(f"started before its migration\n{describe([replica])}")

@@ -4,7 +4,7 @@ stop web.2                          an operation and its target
 !power                              a fault between commands
 deploy !manager @started            a fault at a moment of the command
 deploy !power @done                 a fault just after it
-deploy & rollback shop @started     a second command at that moment
+deploy & rollback shop @started     a second command at that moment, or several in turn
 """
 
 import re
@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
 
-from tests.sequences import effects
+from tests.sequences import effects, shapes
 from tests.sequences.effects import Arguments
 from tests.sequences.faults import FAULTS, Fault, Harm
 from tests.sequences.model import STACK, Books, Replica, World
@@ -47,11 +47,17 @@ class Call:
         is_first = operation.effect is effects.first_deploy
         has_job = operation.has_migration_job if is_first else world.has_migration_job
         job = (books or world.books or Books("", {})).jobs.get(target)
-        return cls(
-            operation, Arguments(target, release, file, books, has_job), job.name if job else target
-        )
+        shape = operation.edits_shape and operation.edits_shape(world, target, release)
+        args = Arguments(target, release, file, books, has_job, shape)
+        return cls(operation, args, "crm" if shape else job.name if job else target)
 
-    def format(self, line: str, directory: Path) -> str:
+    @property
+    def fails_early(self) -> bool:
+        """Whether it must fail before it has touched a program."""
+        is_migration = self.operation.defect and self.args.target == "migrate"
+        return self.operation.fails_early or bool(is_migration)
+
+    def format(self, line: str, directory: Path, revision: str = "") -> str:
         target, release, file, *_ = self.args
         service = f"shop_{target}" if target in STACK else target
         return line.format(
@@ -61,6 +67,8 @@ class Call:
             release=release,
             current=file.get(target),
             directory=directory,
+            shape=self.args.shape,
+            revision=revision,
         )
 
     def apply(self, world: World) -> World | None:
@@ -68,6 +76,8 @@ class Call:
         return self.operation.effect(world, self.args) if is_possible else None
 
     def touches(self, replica: Replica) -> bool:
+        if self.fails_early:
+            return False
         names = (*self.operation.deploys, *self.operation.disturbs)
         return replica.name in names or replica.belongs_to(self.args.target)
 
@@ -86,10 +96,10 @@ class Step:
         commands, fault, moment = match.groups()
         calls = [
             Call.parse(command, world, f"v{number}{suffix}")
-            for command, suffix in zip(commands.split("&"), ("", "b"), strict=False)
+            for command, suffix in zip(commands.split("&"), ("", *"bcde"), strict=False)
             if command
         ]
-        if len(calls) + bool(fault) != (2 if moment in MOMENTS else 1):
+        if min(len(calls), 2) + bool(fault) != (2 if moment in MOMENTS else 1):
             raise KeyError(text)
         return cls(calls, FAULTS[fault] if fault else None, moment)
 
@@ -102,11 +112,30 @@ class Step:
         stops = any(call.operation.effect is effects.stop_tasks for call in self.calls)
         return stops or self.harm is Harm.HOST
 
+    @property
+    def winners(self) -> Sequence[Call]:
+        """The calls that no later one replaces while they wait."""
+        return (*self.calls[:1], *self.calls[1:][-1:])
+
+    @property
+    def is_queue(self) -> bool:
+        return len(self.calls) > 1 and bool(self.calls[0].args.shape)
+
+    def passes(self, worlds: Sequence[World]) -> list[World]:
+        """Return the states from before the step to after it, with those that it only attempts."""
+        passed = list(worlds)
+        for call in self.winners:
+            if call.args.shape and not call.fails_early:
+                passed += [shapes.deploy(world, call.args) for world in worlds]
+            worlds = [call.apply(world) or world for world in worlds]
+            passed += worlds
+        return passed
+
     def apply(self, world: World) -> World | None:
         """Return the state if nothing goes wrong, or None if the step does not apply."""
         if self.fault and world.node not in self.fault.nodes:
             return None
-        for call in self.calls:
+        for call in self.winners:
             if not (world := call.apply(world)):
                 return None
         return self.fault.effect(world) if self.fault else world

@@ -1,5 +1,7 @@
 """The ledger's rules reject what they should. No release has the faults of the records."""
 
+from contextlib import nullcontext
+
 import pytest
 
 from tests.sequences.ledger import Accounts, Cause, Entry, Kind
@@ -62,6 +64,15 @@ def test_entry_is_rejected(causes, statuses, rule):
 )
 def test_record_is_rejected(records, statuses, rule):
     assert list(report(*records).find_errors(entries(*statuses), due(10), [], [])) == [rule]
+
+
+@pytest.mark.parametrize(("start", "is_valid"), [(19, False), (21, True)])
+def test_renamed_job_waits_for_the_next_due_time(start, is_valid):
+    accounts = Accounts()
+    accounts.causes |= {"tally": due(10), "report": due(10, 20)}
+    ledger = [Entry("tally", "v1", 11, 0), Entry("report", "v1", start, 0)]
+    with nullcontext() if is_valid else pytest.raises(ViolationError, match="both of its names"):
+        accounts.check(ledger, kills_jobs=False)
 
 
 def test_fault_excuses_a_run_without_an_entry():

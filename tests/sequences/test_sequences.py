@@ -8,6 +8,7 @@ import pytest
 
 from tests.sequences import plans
 from tests.sequences.host import unmet_requirement
+from tests.sequences.operations import QUEUES
 from tests.sequences.runner import Runner
 from tests.support.paths import ROOT
 
@@ -15,7 +16,7 @@ pytestmark = pytest.mark.faults
 
 PARTS = 4
 JOB_CASES = "books|job|schedule|pause|resume|cache|await"
-OTHER_CASES = f"^(?!.*({JOB_CASES}))"
+OTHER_CASES = f"^(?!crm|.*({JOB_CASES}))"
 FAILED_RUN = "first-deploy; run nightly; deploy; failing-run nightly; deploy-crashing worker"
 NEW_SECRET = "first-deploy; update worker; update-secret worker; restart worker; rollback worker"
 SAMPLE = {
@@ -38,6 +39,14 @@ JOBS = (
         "first-deploy-awaited !reboot @migrating; deploy-migration !power @migrating;"
         " deploy-migration; rollback shop"
     ),
+)
+SHAPES = (
+    "crm-broken-build front; crm-broken-migration tally; crm-unhealthy sender; crm-rename front",
+    "crm-profile debug; crm-rename tally; crm-rollback; crm-failing-rollback; crm-drop debug",
+    "crm-unpruned-drop tally; crm-stop tally; crm-leave tally; crm-only-rename sender",
+    "crm-rename sender !power @stopping; crm-rename tally !manager @migrating",
+    "; ".join(QUEUES[:3]),
+    "; ".join(QUEUES[3:]),
 )
 
 
@@ -96,6 +105,14 @@ def test_jobs():
     assert_clean(map(plans.replay, JOBS))
 
 
+def test_shapes():
+    assert_clean(plans.replay(f"crm-open; {steps}") for steps in SHAPES)
+
+
+def test_shape_enumeration():
+    assert_clean(plans.enumeration("^crm"))
+
+
 def test_seeds():
     assert_clean(plans.seeded(seed, 15) for seed in range(1, 9))
 
@@ -114,10 +131,11 @@ def test_seeds():
         ("0.7.0", "xfs-empty", "site-deploy queue !power @done", "wrong processes"),
         ("0.7.0", "ext4-lost", FAILED_RUN, "a healthy service has another release"),
         ("0.7.0", "ext4-lost", NEW_SECRET, "a rollback has changed nothing"),
+        ("0.8.0", "ext4-lost", "create bot; crm-open", "started before its migration"),
     ],
     ids=[
         *("doubled-program", "no-rollback-after-reboot", "silent-power-cut", "emptied-file"),
-        *("release-before-last", "empty-rollback"),
+        *("release-before-last", "empty-rollback", "worker-before-migration"),
     ],
 )
 def test_known_fault_is_detected(release, disk, steps, violation):
