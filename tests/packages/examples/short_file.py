@@ -97,27 +97,31 @@ def as_alice(script):
     return f"su - alice -c {shlex.quote(f'set -e; cd ~/shop; {script}')}"
 
 
+def create_project(cloud, server, files):
+    server.check("""
+        apt install git postgresql redis-server python3-venv
+        ln -sf /usr/share/zoneinfo/Asia/Tokyo /etc/localtime
+        useradd --create-home --shell /bin/bash alice
+        echo 'alice ALL=NOPASSWD: ALL' >/etc/sudoers.d/alice
+        su - postgres -c 'createuser alice; createdb --owner alice shop'
+    """)
+    project = server.tree / "home/alice/shop"
+    for name, text in files.items():
+        (path := project / "own" / name).parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(textwrap.dedent(text))
+    cloud.publish_wheels(project / "own/requirements.txt", "3.13")
+    server.check("chown -R alice: /home/alice")
+    prepare = """
+        python3 -m venv .venv; .venv/bin/pip install -r own/requirements.txt
+        .venv/bin/django-admin startproject shop .; cp -aT own .; rm -r own
+        git init; git add .; git -c user.name=a -c user.email=a@example.com commit -m start
+    """
+    server.check(as_alice(prepare))
+
+
 class TestDjango:
     def test_rejected_health_check_names_the_option(self, cloud, server):
-        server.check("""
-            apt install git postgresql redis-server python3-venv
-            ln -sf /usr/share/zoneinfo/Asia/Tokyo /etc/localtime
-            useradd --create-home --shell /bin/bash alice
-            echo 'alice ALL=NOPASSWD: ALL' >/etc/sudoers.d/alice
-            su - postgres -c 'createuser alice; createdb --owner alice shop'
-        """)
-        project = server.tree / "home/alice/shop"
-        for name, text in FILES.items():
-            (path := project / "own" / name).parent.mkdir(parents=True, exist_ok=True)
-            path.write_text(textwrap.dedent(text))
-        cloud.publish_wheels(project / "own/requirements.txt", "3.13")
-        server.check("chown -R alice: /home/alice")
-        prepare = """
-            python3 -m venv .venv; .venv/bin/pip install -r own/requirements.txt
-            .venv/bin/django-admin startproject shop .; cp -aT own .; rm -r own
-            git init; git add .; git -c user.name=a -c user.email=a@example.com commit -m start
-        """
-        server.check(as_alice(prepare))
+        create_project(cloud, server, FILES)
         status, output = server.run(as_alice("sudo swarmd deploy"))
         assert (status, "health_host" in output) == (1, True), output
 
