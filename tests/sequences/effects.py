@@ -99,7 +99,7 @@ def deploy(world: World, args: Arguments) -> World | None:
 
 
 def broken_deploy(world: World, args: Arguments) -> World | None:
-    """Leave everything as it was. A rollback afterwards changes nothing."""
+    """Leave everything as it was. A rollback afterwards is refused."""
     is_noticed = args.target == "migrate" or world.running(args.target)
     if not is_noticed or world.releases.keys() != set(STACK) or not deploy(world, args):
         return None

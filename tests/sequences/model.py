@@ -121,7 +121,7 @@ class World:
     previous: Mapping[str, str] | None = None
     """The releases that a rollback of the stack restores, if they are known."""
     is_undone: bool = False
-    """Whether the last deployment failed, so that a rollback of the stack changes nothing."""
+    """Whether the last deployment failed, so that a rollback of the stack is refused."""
     is_canary_last: bool = True
     """False if the stack has had another release since its active canary began."""
     has_migration_job: bool = True

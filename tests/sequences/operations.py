@@ -364,6 +364,14 @@ OPERATIONS: Final = {
         effect=shapes.roll_back_to,
         weight=0,
     ),
+    "crm-refused-rollback": _crm(
+        shapes.keep,
+        line="swarmd rollback crm",
+        effect=shapes.fail,
+        fails=True,
+        names=["--to"],
+        weight=0,
+    ),
     "crm-stop": _crm(
         None,
         *_OPTIONAL,
@@ -445,6 +453,7 @@ QUEUES: Final = (
     "crm-rename sender & crm-rollback-to @migrating",
     "crm-release & crm-release & crm-rollback-to @switching",
     "crm-rename tally & crm-rollback-to @switching",
+    "crm-release & crm-refused-rollback @migrating",
     "crm-release & crm-rm crm @migrating",
 )
 """Commands that arrive during a deployment of `crm`."""

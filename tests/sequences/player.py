@@ -4,7 +4,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from tests.sequences import application, books, queues
+from tests.sequences import application, books, effects, queues
 from tests.sequences.alerts import Alerts
 from tests.sequences.client import Client
 from tests.sequences.faults import Harm
@@ -19,7 +19,10 @@ from tests.sequences.server import Server
 from tests.sequences.steps import Call, Step, predict
 
 _READY: Final = "node is ready"
-_NO_TARGET: Final = re.compile("has no (earlier|previous)|only replaced a secret")
+_NOT_UNDONE: Final = re.compile(
+    "has no (earlier|previous)|only replaced a secret|nothing (to undo|was rolled back)"
+    "|already been rolled back"
+)
 
 
 class Player:
@@ -35,7 +38,6 @@ class Player:
         self._rollbacks = Rollbacks(server)
         self._client = Client(server)
         self._revision = ""
-        self._follows_failure = False
 
     def can_play(self, text: str) -> bool:
         return bool(predict(text, self.worlds, len(self.steps) + 1))
@@ -61,8 +63,6 @@ class Player:
         else:
             worlds = self._after_pair(step, commands)
         has_failed = any(command.status for command in commands)
-        if has_failed or any(call.operation.deploys for call in step.calls):
-            self._follows_failure = has_failed
         worlds = self._judge.settle(worlds, is_unattended=has_failed and bool(step.moment))
         interrupted, has_job = self._runs.end(worlds), worlds[0].has_migration_job
         self._alerts.expect_failures(known_alerts, interrupted, has_migration_job=has_job)
@@ -148,8 +148,10 @@ class Player:
         (call,) = step.calls
         operation = call.operation
         must_succeed = step.harm is Harm.NONE and _must_finish(step)
-        _check_status(call, command, must_succeed=must_succeed)
         done = [step.apply(world) for world in self.worlds]
+        if operation.effect is effects.roll_back:
+            must_succeed &= _check_rollback(self.worlds, done, command)
+        _check_status(call, command, must_succeed=must_succeed)
         if operation.is_open:
             found = self._rollbacks.read(call.args.target)
             done = [world.with_services(call.args.target, **found) for world in done]
@@ -173,26 +175,30 @@ class Player:
         if needs_repair and (line := operation.repair or operation.undo):
             if line == operation.line:  # It runs a migration that has not succeeded.
                 self._runs.allow(call, self.worlds)
-            self._server.succeed(call.format(line, self._server.host.directory))
+            self._repair(call.format(line, self._server.host.directory))
             worlds = done if operation.repair else undone
         return [world.without_history() for world in worlds]
+
+    def _repair(self, line: str) -> None:
+        if (command := self._server.run(line)).status and not _is_not_undone(command):
+            raise ViolationError(f"a command failed\n{command}")
 
     def _after_pair(self, step: Step, commands: Sequence[Command]) -> list[World]:
         """Expect the effect of one command after the other. The second may make the first fail."""
         first, *_, second = commands
-        _check_status(step.calls[0], first, must_succeed=False)
-        _check_status(step.calls[-1], second, must_succeed=True)
+        # A script's rollback leaves a running deployment alone, and cannot undo a failed one.
+        is_rollback = step.calls[-1].operation.effect is effects.roll_back
+        is_script = is_rollback and bool(step.calls[0].operation.deploys)
+        is_refused = is_script and _is_not_undone(second)
+        _check_status(step.calls[0], first, must_succeed=is_script)
+        _check_status(step.calls[-1], second, must_succeed=not is_refused)
         if step.is_queue:
             queues.check(step, commands)
         orders = [step.calls]
         if step.moment == EARLY:
             orders.append(step.calls[::-1])
-        if (
-            self._follows_failure
-            and step.calls[0].operation.deploys
-            and "left nothing to undo" in second.output
-        ):
-            orders = [step.calls[:1]]  # The rollback may be that of `deploy || rollback`.
+        if is_refused:
+            orders = [step.calls[:1]]
         results = [Step(calls, None, None).apply(each) for calls in orders for each in self.worlds]
         worlds = [world.without_history() for world in results if world]
         if not first.status:
@@ -210,12 +216,24 @@ def _must_finish(step: Step) -> bool:
     return is_harmless and step.moment != EARLY and len(step.calls) == 1
 
 
+def _is_not_undone(command: Command) -> bool:
+    return command.status == 1 and bool(_NOT_UNDONE.search(" ".join(command.output.split())))
+
+
+def _check_rollback(before: Sequence[World], after: Sequence[World], command: Command) -> bool:
+    """Expect a failure if there is nothing to undo. Return whether there is in every state."""
+    changes = [old.releases != new.releases for old, new in zip(before, after, strict=True)]
+    if not (any(changes) or command.status):
+        raise ViolationError(f"exit status 0 for a rollback without an effect\n{command}")
+    return all(changes)
+
+
 def _check_status(call: Call, command: Command, *, must_succeed: bool) -> None:
     must_fail = call.operation.defect or call.operation.fails
     if must_fail and not command.status:
         raise ViolationError(f"exit status 0 for a broken release\n{command}")
     if not all(words in " ".join(command.output.split()) for words in call.operation.names):
         raise ViolationError(f"an error does not name its remedy\n{command}")
-    has_no_target = call.operation.is_open and _NO_TARGET.search(command.output)
+    has_no_target = call.operation.is_open and _is_not_undone(command)
     if must_succeed and command.status and not (must_fail or has_no_target):
         raise ViolationError(f"a command failed\n{command}")
