@@ -207,6 +207,8 @@ def write_crm(path: Path, shape: Mapping[str, str]) -> None:
             service["depends_on"] = {"schema": {"condition": "service_completed_successfully"}}
             service["healthcheck"] = {"interval": "2s", "retries": 2, "start_period": "8s"}
             service["x-swarmd"] |= {"auto_port": True, "health_http": "/"}
+        if name in ("sender", "courier"):
+            service["environment"]["STOP_SECONDS"] = "3"
         if name == "debug":
             service["profiles"] = ["debug"]
     path.write_text(json.dumps({"name": "crm", "services": services}))

@@ -161,8 +161,11 @@ class Player:
             if waits and step.harm in (Harm.NONE, Harm.CLIENT):
                 self._judge.check_processes(done, "exit status 0 without the effect")
             return done
-        if _must_finish(step):
-            return done
+        return done if _must_finish(step) else self._after_interruption(step, done)
+
+    def _after_interruption(self, step: Step, done: list[World]) -> list[World]:
+        (call,) = step.calls
+        operation = call.operation
         undone = [step.fault.effect(world) for world in self.worlds]
         worlds = done + undone
         needs_repair = step.harm is Harm.PROGRAM
