@@ -41,7 +41,6 @@ class Alerts:
 
     def check(self, known: int, subjects: set[str], *, is_planned: bool, can_send: bool) -> None:
         """Judge a step that began after `known` alerts. Its fault has hit the `subjects`."""
-        self._server.kills.update(subjects)
         if subjects and not any(map(self._server.may_loop, subjects - {OUTAGE})):
             self._expected.append((known, {*subjects, OUTAGE}))
         is_planned = is_planned and not (self._expected or self._failed_jobs)

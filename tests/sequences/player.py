@@ -53,6 +53,7 @@ class Player:
         self._runs.begin(step, self.worlds)
         self._client.begin(step, self.worlds)
         commands, expected_alerts = self._execute(step)
+        self._server.kills.update(expected_alerts)
         if len(commands) == 1:
             self._runs.check_ran(*step.calls, self.worlds, *commands)
             self._rollbacks.check(step, before, *commands)
