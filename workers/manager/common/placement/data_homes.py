@@ -106,7 +106,8 @@ def removed_user(tx: ReadTx, task: api.Task, node_id: str) -> str:
     for other in data_records.users(tx, replica_data.used_by(task), node_id) if is_ready else ():
         name = other.service_annotations.name
         is_removed = other.service_id and tx.services.get(other.service_id) is None
-        if is_removed and name != task.service_annotations.name:
+        is_shared = all(options.of_task(item).shared_data for item in (task, other))
+        if is_removed and not is_shared and name != task.service_annotations.name:
             return TaskCondition.WAITING.text(f"{name} to stop using the data")
     return ""
 

@@ -65,3 +65,14 @@ async def test_renamed_service_waits_until_the_old_one_has_stopped(cluster):
 
     await cluster.report(task, State.SHUTDOWN)
     assert cluster.tasks(new)[0].node_id == task.node_id
+
+
+async def test_shared_data_does_not_wait_for_a_removed_service(cluster):
+    worker, web = (
+        service(name, labels=NAMED | {"swarmd.shared-data": "true"}) for name in ("worker", "web")
+    )
+    (task,) = cluster.tasks(await cluster.deploy(worker))
+    cluster.ignores_stop.add(task.id)
+    await cluster.delete(worker)
+
+    assert cluster.tasks(await cluster.deploy(web))[0].node_id == task.node_id
