@@ -63,6 +63,7 @@ FOREGROUND: Final = "swarmd run"
 _DEPLOY: Final = "swarmd deploy {release}.yml"
 _ROLLBACK: Final = "swarmd rollback {target}"
 _ROLLBACK_STACK: Final = "swarmd rollback shop"
+_ROLLBACK_CRM: Final = "swarmd rollback crm"
 _UPDATE: Final = "swarmctl service update {service} --env-add RELEASE={release}"
 _RESUME: Final = "swarmctl service update --force {service}"
 _RUN: Final = "swarmctl service run {service}"
@@ -89,6 +90,7 @@ def _crm(edit: shapes.Edit | None, *targets: str, effect=shapes.deploy, **fields
     """Return a command for `crm`. If it is rolled back, it may restart all of its services."""
     may_fail = fields.keys() & {"moments", "defect", "fails"}
     common = {"line": _PRUNE, "moments": (), "enumerated": 0, "disturbs": CRM if may_fail else ()}
+    common["undo"] = _ROLLBACK_CRM
     return Operation(effect=effect, targets=targets or [""], edits_shape=edit, **common | fields)
 
 
@@ -346,14 +348,15 @@ OPERATIONS: Final = {
     "crm-unhealthy": _broken_crm("unhealthy", "stopping", "started"),
     "crm-rollback": _crm(
         shapes.go_back,
-        line="swarmd rollback crm",
+        line=_ROLLBACK_CRM,
+        repair=_ROLLBACK_CRM,
         effect=shapes.roll_back,
         moments=("stopping", "started"),
         weight=10,
     ),
     "crm-failing-rollback": _crm(
         shapes.go_back,
-        line=_failing("swarmd rollback crm", "{shape[schema]}"),
+        line=_failing(_ROLLBACK_CRM, "{shape[schema]}"),
         effect=shapes.failing_rollback,
         fails=True,
         weight=4,
@@ -366,7 +369,7 @@ OPERATIONS: Final = {
     ),
     "crm-refused-rollback": _crm(
         shapes.keep,
-        line="swarmd rollback crm",
+        line=_ROLLBACK_CRM,
         effect=shapes.fail,
         fails=True,
         names=["--to"],
