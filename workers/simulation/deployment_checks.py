@@ -297,7 +297,7 @@ def _check_order(
         task.job_iteration == job.job_status.job_iteration and task.status.state == model.COMPLETE
         for task in tx.tasks.find(by.service(job.id))
     )
-    is_left_out = stopping.is_stopped(job.spec) or runs.is_skipped(job)
+    is_left_out = runs.is_disabled(job.spec) or runs.is_skipped(job)
     for name in (item.spec.annotations.name for item in changed):
         is_due = name not in (MIGRATION, f"{STACK}_archive")
         applies = is_due and coverage.applies("order", {"migration is left out": is_left_out})

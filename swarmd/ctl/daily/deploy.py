@@ -14,7 +14,6 @@ from swarmd.api.protos.revisions_pb2 import (
 )
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_labelled
-from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.commands.stack import files
 from swarmd.ctl.completion import complete_files
 from swarmd.ctl.compose import other_formats, variables
@@ -32,7 +31,9 @@ from swarmd.rules.labels import STACK
 _FILE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 
 
-class _DeployCommand(SwarmCommand):
+class _DeployCommand(attempts.UpdateCommand):
+    derives_name = True
+
     def invoke(self, ctx: click.Context) -> Any:
         settings = current_settings(ctx)
         if settings.first_start is not None and not settings.hosts:

@@ -91,7 +91,8 @@ def _events(deployment: Deployment, *, is_daily: bool) -> Iterator[_Event]:
         for member in sorted(deployment.members, key=lambda item: item.step):
             if member.builds:
                 yield _Event(f"Building the release of {member.name}", is_change=True)
-            if not member.pending and (member.change or not is_daily):
+            is_due = not member.pending or (member.staged and deployment.detached)
+            if is_due and (member.change or not is_daily):
                 event = _member_event(deployment, member)
                 brief = event.line.removesuffix(f" (id: {member.service_id})")
                 yield event._replace(line=brief) if is_daily else event
@@ -114,9 +115,6 @@ def _final_events(deployment: Deployment) -> Iterator[_Event]:
 
 
 def _member_event(deployment: Deployment, member: Deployment.Member) -> _Event:
-    if deployment.action == Deployment.DEPLOY and member.change == Deployment.REMOVE:
-        verb = "Removing" if deployment.state == Deployment.SUCCEEDED else "Retiring"
-        return _Event(f"{verb} service {member.name}", is_change=True)
     if member.change or deployment.action == Deployment.DEPLOY:
         return _Event(_describe_change(member), is_change=True, service=member.name)
     if member.remark:

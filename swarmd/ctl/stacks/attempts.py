@@ -33,20 +33,29 @@ _MAX_AGE_SECONDS: Final = 3600.0
 _REPORT_SECONDS: Final = 5.0
 
 
-class DeployCommand(SwarmCommand):
-    """A command that leaves the local file behind, unless the manager learns of its outcome."""
+class UpdateCommand(SwarmCommand):
+    """A command that leaves the local file behind if its command line is invalid."""
+
+    derives_name = False
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        words = [word.rpartition("=")[2] for word in args]  # Parsing consumes the list.
         try:
             return super().parse_args(ctx, args)
         except click.UsageError:
-            # Any word may be the stack's name, as in `-c $UNSET shop`.
-            for word in () if "--dry-run" in args else args:
+            # Any word may be the name, as in `-c $UNSET shop`.
+            if self.derives_name:
+                words.append(_directory_key())
+            for word in () if "--dry-run" in words else words:
                 remember(ctx.find_object(Settings), word)
             raise
 
+
+class DeployCommand(UpdateCommand):
+    """A command that leaves the local file behind, unless the manager learns of its outcome."""
+
     def invoke(self, ctx: click.Context) -> Any:
-        if ctx.params.get("dry_run") is False:  # `service update` resolves its name first.
+        if not ctx.params["dry_run"]:
             remember(ctx.find_object(Settings), ctx.params["name"])
         return super().invoke(ctx)
 
@@ -108,6 +117,8 @@ def _read(settings: Settings, name: str) -> str | None:
 
 async def is_unreported(control: Control, stack: str) -> bool:
     """Return whether a recent attempt by this user has neither a known outcome nor a revision."""
+    if _read(control.settings, _directory_key()) is not None:
+        return True
     if not (deployment_id := _read(control.settings, stack)):
         return deployment_id is not None
     request = ListStackRevisionsRequest(name=stack)
@@ -116,8 +127,16 @@ async def is_unreported(control: Control, stack: str) -> bool:
 
 
 def forget(settings: Settings, stack: str) -> None:
-    with contextlib.suppress(OSError, SwarmError):
-        _path(settings, stack).unlink()
+    for name in (stack, _directory_key()):
+        with contextlib.suppress(OSError, SwarmError):
+            _path(settings, name).unlink()
+
+
+def _directory_key() -> str:
+    """Return a stand-in for the stack of the working directory, whose name is not known yet."""
+    with contextlib.suppress(OSError):
+        return f"{Path.cwd()}/"
+    return "/"
 
 
 def remember(settings: Settings | None, stack: str, deployment_id: str = "") -> None:

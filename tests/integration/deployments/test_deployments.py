@@ -48,7 +48,7 @@ def test_advice_after_a_failed_migration_recovers(node, tmp_path):
     ctl(node, result["Advice"][0].removeprefix("swarmctl "))
     history = ctl(node, "stack history --format {{.Outcome}} advice").stdout
     assert (["succeeded", "failed", "succeeded"], ["1"]) == (history.split(), served(tmp_path))
-    assert "nothing changed" in ctl(node, "stack rollback advice").stderr
+    assert "nothing to undo" in ctl(node, "stack rollback advice", 1).stderr
 
 
 def test_second_deployment_waits_for_the_migration_of_the_first(node, tmp_path):
@@ -115,7 +115,7 @@ def test_rollback_undoes_a_release_whose_client_was_killed(node, tmp_path, signu
 def test_rollback_after_an_invalid_command_keeps_the_release_of_a_killed_client(node, tmp_path):
     deploy_second_release_without_client(node, tmp_path, "typo")
     ctl(node, f"{write_release(tmp_path, 3)} --no-such-flag typo", 2)
-    assert "stays at revision 2" in ctl(node, "stack rollback typo").stderr
+    assert "stays at revision 2" in ctl(node, "stack rollback typo", 1).stderr
     assert ["V=2"] == deployed_version(node, "typo")
 
 
@@ -131,7 +131,7 @@ def test_rollback_undoes_nothing_if_the_client_was_killed_before_its_changes(nod
         finally:
             client.kill()
     (tmp_path / "released").touch()
-    assert "stays at revision 2" in ctl(node, "stack rollback early").stderr
+    assert "stays at revision 2" in ctl(node, "stack rollback early", 1).stderr
     assert ["V=2"] == deployed_version(node, "early")
 
 
@@ -199,7 +199,7 @@ def test_rollback_after_a_client_error_changes_nothing(node, tmp_path):
     for flags, status in ((f"-c {tmp_path}/bad.yml", 1), ("-c", 2)):
         ctl(node, f"{deploy} safe")
         ctl(node, f"stack deploy {flags} safe", status)
-        assert "`swarmd rollback --to 1 safe`" in ctl(node, "stack rollback safe").stderr
+        assert "`swarmd rollback --to 1 safe`" in ctl(node, "stack rollback safe", 1).stderr
         assert ["1", "2"] == served(tmp_path)
     ctl(node, "stack rollback --to 1 safe")
     wait(lambda: served(tmp_path)[-1] == "1", "the first release")

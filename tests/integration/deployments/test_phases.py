@@ -113,6 +113,16 @@ def test_removal_waits_for_the_migration(shop):
     assert 0 == removal.returncode
 
 
+def test_usage_error_leaves_nothing_to_undo(shop):
+    deploy = shop.write(2)
+    for line in ("deploy --timeout 15min", "deploy --nmae shop"):
+        shop.run(deploy)
+        shop.run(line, 2)
+        assert "nothing to undo" in " ".join(shop.run("rollback shop", 1).split())
+    shop.run(deploy)
+    assert "Rolled back" in shop.run("rollback shop")
+
+
 def test_refused_update_leaves_nothing_to_undo(node, shop):
     shop.run(shop.write(2))
     processes = node.running()

@@ -90,6 +90,8 @@ def apply_pending(
                 deployment.warnings.extend(job_notices.describe_runs(service, changed))
                 if member.change == Deployment.RESTART_SERVICE:
                     deployment.warnings.extend(job_notices.describe_schedule(service, changed))
+            elif service:
+                deployment.warnings.extend(job_notices.describe_removal(service))
     _note_next_step(deployment)
 
 

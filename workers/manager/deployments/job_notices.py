@@ -35,6 +35,12 @@ def describe_runs(old: api.Service | None, service: api.Service) -> Iterator[str
         yield f"the run of {name} was cancelled: check its effects"
 
 
+def describe_removal(service: api.Service) -> Iterator[str]:
+    """Yield a warning if the removal of a job has cancelled its run."""
+    if runs.active(service):
+        yield f"the run of {service.spec.annotations.name} was cancelled: check its effects"
+
+
 def describe_schedule(old: api.Service | None, service: api.Service) -> Iterator[str]:
     """Yield a warning if a rollback or restart has resumed a schedule."""
     if old is None or not runs.has_schedule(service):

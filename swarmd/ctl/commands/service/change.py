@@ -176,7 +176,7 @@ async def _has_mesh(control: Control) -> bool:
 
 
 @click.command(
-    cls=attempts.DeployCommand,
+    cls=attempts.UpdateCommand,
     examples="""
     swarmctl service update --image postgres:17 --update-delay 10s db
     swarmctl service update --env-add LEVEL=debug --constraint-rm node.role==worker web

@@ -285,6 +285,14 @@ async def test_restored_job_waits_for_the_run_of_its_successor(plane):
     assert ("bill", 1) in plane.started
 
 
+async def test_removal_of_a_stack_names_the_run_that_it_cancels(plane):
+    plane.slow.add(("bill", 1))
+    await plane.run(schedule("bill", 1))
+    await plane.wait(65)
+    removal = await plane.finish(await plane.begin_removal())
+    assert ["the run of bill was cancelled: check its effects"] == removal.warnings
+
+
 async def test_cancellation_lets_the_run_of_a_new_schedule_finish(plane):
     plane.slow.add(("bill", 2))
     await plane.run(member("web", 1))

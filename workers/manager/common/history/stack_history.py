@@ -84,6 +84,8 @@ def add_change(
     last = history.revisions[-1] if history.revisions else StackRevision()
     if last.number and _continues(last, service_name, note):
         last.note.time.CopyFrom(note.time)
+        if last.number > 1 and note.cause == RevisionNote.UPDATE:  # It has not only added services.
+            last.note.cause = note.cause
         if note.origin.batch:  # The earlier operations of the batch may have succeeded.
             last.note.origin.CopyFrom(note.origin)
             last.outcome = last.outcome if has_failed(last) else StackRevision.UNKNOWN
