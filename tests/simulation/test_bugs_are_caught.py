@@ -46,6 +46,7 @@ from workers.manager.deployments import (
     excuses,
     halting,
     outcomes,
+    phases,
     plans,
     status_cache,
     tracking,
@@ -596,6 +597,11 @@ def deployment_that_ignores_locks(patch):
 @deployment_error("migration", seed=3)
 def deployment_that_ignores_migrations(patch):
     patch.setattr(changes, "running_migrations", lambda tx, stack: set())
+
+
+@deployment_error("order", seed=0)
+def deployment_that_changes_all_services_at_once(patch):
+    patch.setattr(phases, "assign", lambda change: False)
 
 
 @deployment_error("succeeded", seed=0)
