@@ -33,6 +33,7 @@ def summary():
         # They may also miss the rules of rollbacks, and restarts without a manager.
         for part in (
             *run_many(Plan(faults=("deployments",), seconds=30), seeds=4, jobs=2),
+            *run_many(Plan(faults=("deployments",), seconds=30), first=11, seeds=1, jobs=2),
             *run_many(Plan(faults=("isolated-crash",)), first=26, seeds=1, jobs=2),
         ):
             assert [] == part.violations

@@ -84,7 +84,7 @@ class Deployer:
                 await server.RejectDeployment(RejectDeploymentRequest(name=STACK), None)
                 for history in store.view().stack_histories.find():
                     checker = self._manager.deployment_checker.outcomes
-                    checker.rejected_at = history.revisions[-1].number
+                    checker.reject(history.revisions[-1].number)
             request = self._new_request(tx, action)
             self._manager.deployment_checker.requests[request.id] = request
             response = await server.StartDeployment(request, None)

@@ -28,13 +28,18 @@ class OutcomeChecker:
     """The state of these checks, which outlives leaders."""
 
     def __init__(self, requests: Mapping[str, StartDeploymentRequest]) -> None:
-        self.rejected_at = 0
-        """The stack's revision when a deployment was rejected, until the next one starts."""
+        self._rejected_at = 0
         self._requests = requests
         self._halted: dict[str, _Halted] = {}
         self._allowed: set[tuple[str, bytes]] = set()  # the specs that a node could have started
         self._history = StackHistory()
         self._down_at_start: set[str] = set()  # the IDs of services, for the last deployment
+
+    def reject(self, revision: int) -> None:
+        """Record the stack's revision at a rejection. A safe rollback then commits nothing."""
+        self._rejected_at = revision
+        if revision == self._working:
+            coverage.evaluate("safe-rollback")
 
     def check(self, tx: ReadTx, events: Sequence[Any]) -> Violations:
         """Check the events of one change, which `tx` already includes."""
@@ -82,12 +87,11 @@ class OutcomeChecker:
         if deployment.action == Deployment.DEPLOY:
             wanted = filter(model.is_desired, tx.tasks.find())
             self._down_at_start = {task.service_id for task in wanted if _is_down(tx, task)}
-        request, rejected_at, self.rejected_at = self._requests[deployment.id], self.rejected_at, 0
+        request, rejected_at = self._requests[deployment.id], self._rejected_at
+        self._rejected_at = 0
         is_plain = request.action == Deployment.ROLLBACK and not request.revision
-        if is_plain and rejected_at and rejected_at == self._working:
-            coverage.evaluate("safe-rollback")
-            if deployment.restored != rejected_at:
-                yield "safe-rollback", f"a rollback undoes revision {rejected_at} after a rejection"
+        if is_plain and 0 < rejected_at == self._working != deployment.restored:
+            yield "safe-rollback", f"a rollback undoes revision {rejected_at} after a rejection"
 
     def _check_failure(self, tx: ReadTx, deployment: Deployment) -> Violations:
         blamed = {failure.service for failure in deployment.failures}
