@@ -23,7 +23,7 @@ from swarmd.api.protos.revisions_pb2 import ListStackRevisionsRequest
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.remote.ssh import runtime_directory
-from swarmd.ctl.settings import Settings
+from swarmd.ctl.settings import Settings, current_settings
 from swarmd.errors import SwarmError
 from swarmd.rules import labels
 from swarmd.rules.releases import canaries
@@ -47,7 +47,8 @@ class UpdateCommand(SwarmCommand):
             if self.derives_name:
                 words.append(_directory_key())
             for word in () if "--dry-run" in words else words:
-                remember(ctx.find_object(Settings), word)
+                with contextlib.suppress(click.ClickException):  # The usage error matters more.
+                    remember(current_settings(ctx), word)
             raise
 
 

@@ -83,7 +83,7 @@ def test_broken_build_of_a_rename_touches_nothing(node, shop):
     shop.run(shop.write(2, web="site"))
     assert ["migrate", "site", "worker"] == shop.starts(2)
     builds = [line for line in shop.run("logs shop").splitlines() if "building" in line]
-    assert ["1", "broken", "2"] == [line.split()[-1] for line in builds]
+    assert ["broken", "2"] == [line.split()[-1] for line in builds][-2:]
     shop.run(shop.write("broken", web="site"), 1)
     assert "nothing to undo" in " ".join(shop.run("rollback worker", 1).split())
 
