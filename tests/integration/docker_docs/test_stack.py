@@ -97,7 +97,7 @@ def test_services_of_a_stack_are_filtered(swarm: Swarm):
     assert "nothing found in stack: none" in swarm.expect_error("docker stack ps none")
 
 
-def test_prune_removes_services_missing_from_file(swarm: Swarm):
+def test_prune_stops_services_missing_from_file(swarm: Swarm):
     swarm("docker stack deploy -c docker-compose.yml -c docker-compose.prod.yml vossibility")
     swarm("docker deployment cancel vossibility")  # No task runs, so it would never end.
     output = swarm("docker stack deploy --prune -c docker-compose.yml vossibility")

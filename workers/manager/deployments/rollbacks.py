@@ -52,14 +52,15 @@ class Rollback:
             number = self._before_canaries(history, number or stack_targets.choose(tx, history))
             self._restore(history, restore.get_revision(history, number), failed)
             self._end_canaries()
-        deployment.rollback_on_failure = deployment.checkpoint.revision not in (
-            0,
-            deployment.restored,
-        )
-        if not (requested or deployment.rollback_on_failure):
-            deployment.checkpoint.revision = deployment.restored  # the target of the next attempt
+        retries = self._plan_members()
+        # A service that fails in both releases must not bring the unwanted one back.
+        has_way_back = deployment.checkpoint.revision not in (0, deployment.restored)
+        deployment.rollback_on_failure = has_way_back and not retries
+        if not deployment.rollback_on_failure:  # The next attempt has the same target.
+            deployment.checkpoint.CopyFrom(Deployment.Checkpoint())
+            deployment.checkpoint.revision = 0 if requested else deployment.restored
         outcomes.mark_attempt(tx, deployment.subject, failed=follows_failure)
-        return self._plan_members()
+        return retries
 
     def _before_canaries(self, history: StackHistory, number: int) -> int:
         """Return the given revision, or the one before it if it only started a current canary."""
