@@ -102,7 +102,8 @@ def test_prune_stops_services_missing_from_file(swarm: Swarm):
     swarm("docker deployment cancel vossibility")  # No task runs, so it would never end.
     output = swarm("docker stack deploy --prune -c docker-compose.yml vossibility")
     assert "Removing service vossibility_logs" == output.splitlines()[0]
-    assert ["vossibility_app", "vossibility_db"] == service_names(swarm, "vossibility")
+    # It is deleted after a success, which needs tasks that run.
+    assert "swarmd.stopped" in swarm("docker service inspect vossibility_logs")
 
 
 def test_several_stacks_are_removed(swarm: Swarm):
