@@ -23,8 +23,6 @@ def begin(
 
     If the deployment will add no revision, the current one gets the commit.
     """
-    if deployment.HasField("commit"):
-        deployment.commit.CopyFrom(commits.bounded(deployment.commit))
     last = history.revisions[-1] if history.revisions else None
     if not (deployment.commit.id or (last and (last.commit.id or last.other_commits))):
         return False
