@@ -88,6 +88,14 @@ def task_of(spec: api.ServiceSpec) -> api.Task:
     return task
 
 
+def serves_clients(task: api.Task) -> bool:
+    """Return whether the task is known to accept connections, which fail while it is down."""
+    values = options.of_task(task)
+    return bool(
+        task.endpoint.spec.ports or values.socket or values.health_http or values.health_tcp
+    )
+
+
 def limit_per_node(task: api.Task) -> int:
     """Return how many replicas with the task's spec fit on one node, or 0 for any number."""
     return 1 if any(taken_ports(task)) else task.spec.placement.max_replicas

@@ -88,6 +88,14 @@ def test_broken_build_of_a_rename_touches_nothing(node, shop):
     assert "nothing to undo" in " ".join(shop.run("rollback worker", 1).split())
 
 
+def test_new_stack_fails_if_its_scheduled_job_cannot_be_built(shop):
+    options = {"artifact": "./app", "artifact_setup": "exit 3", "schedule": "0 3 * * *"}
+    job = {"image": "host", "network_mode": "host", "command": "true", "x-swarmd": options}
+    services = {"bill": job | {"deploy": {"mode": "replicated-job"}}}
+    (shop.directory / "job.yml").write_text(json.dumps({"services": services}))
+    assert "the build failed" in shop.run("deploy --name books job.yml", 1)
+
+
 def test_last_waiting_deployment_wins(shop):
     with shop.migrating(2) as first, shop.waiting(shop.write(3)) as second:
         last = shop.waiting(shop.write(4))

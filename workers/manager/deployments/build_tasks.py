@@ -13,6 +13,7 @@ from swarmd import api
 from swarmd.api import nodes, tasks, times
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.common import ids
+from swarmd.rules import labels
 from swarmd.rules.lifecycle import one_off, stopping
 from swarmd.rules.releases import artifacts
 from swarmd.rules.releases.verdicts import Progress, Verdict
@@ -33,13 +34,15 @@ def plan(
     """Return the tasks that build each new release, by the name of the first service to use it."""
     known = {artifacts.of_service(service.spec) for service in existing.values()}
     users: dict[artifacts.Release, list[Member]] = {}
-    # A new stack has no program to protect, and the user needs its services to inspect a failure.
-    for member in sorted(members, key=lambda item: item.step) if existing else ():
+    for member in sorted(members, key=lambda item: item.step):
         release = artifacts.of_service(spec := specs[member.name])
         if release and release.setup and release not in known and not stopping.is_off(spec):
             users.setdefault(release, []).append(member)
     planned = {}
     for group in users.values():
+        has_task = any(labels.CRON not in specs[item.name].annotations.labels for item in group)
+        if has_task and not existing:
+            continue  # No program needs protection, and the user needs a service to inspect.
         service_ids = [member.service_id for member in group if member.service_id]
         replicas = [task for key in service_ids for task in tx.tasks.find(by.service(key))]
         for member in group:

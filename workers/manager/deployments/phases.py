@@ -21,6 +21,7 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.rules import labels
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import dependencies, stopping
+from swarmd.rules.replicas import traits
 from swarmd.rules.settings import options
 from swarmd.store import ReadTx, by
 from workers.manager.common.history import migrations
@@ -134,7 +135,10 @@ def _idle(change: Change, current: set[str]) -> Iterator[str]:
 
 
 def _pruned_services(change: Change) -> Iterator[set[str]]:
-    yield {name for name, service in change.pruned.items() if not services.is_job(service)}
+    specs = {name: item.spec for name, item in change.pruned.items() if not services.is_job(item)}
+    # A worker can take minutes to stop, and a renamed site must not be down for that long.
+    yield {name for name, spec in specs.items() if not traits.serves_clients(traits.task_of(spec))}
+    yield set(specs)
 
 
 def _added_schedules(change: Change) -> set[str]:
@@ -155,7 +159,7 @@ class Phase(NamedTuple):
 PHASES: Final = (
     Phase("Stop the pruned services whose data or addresses a migration needs", _obstacles),
     Phase("Run the migrations, together with their dependencies", _migration_rounds),
-    Phase("Stop the other pruned services", _pruned_services),
+    Phase("Stop the other pruned services, and last those with clients", _pruned_services),
     Phase(
         "Update and add the other services, and pause the pruned schedules",
         lambda change: [change.members.keys() - _added_schedules(change)],

@@ -283,6 +283,8 @@ class Plan:
             self._take_checkpoint(working, existing)
         if existing:
             outcomes.mark_attempt(tx, request.subject, failed=False)
+        for name in sorted(existing.keys() & set(request.inactive)):
+            self._report_inactive(existing[name])
         obsolete = existing.keys() - self.specs.keys() - set(request.inactive)
         pruned = sorted(obsolete) if request.prune else []
         for name in pruned:
@@ -313,6 +315,17 @@ class Plan:
         self.builds = build_tasks.plan(tx, changed, self.specs, existing)
         for name in pruned:
             self.specs[name] = pruning.retired_spec(tx, existing[name], request.specs)
+
+    def _report_inactive(self, service: api.Service) -> None:
+        references = (item for spec in self.specs.values() for item in spec.task.container.secrets)
+        deployed = list(filter(None, (self.tx.secrets.get(item.secret_id) for item in references)))
+        for used in service.spec.task.container.secrets:
+            if later := payload_versions.successor(used.secret_name, deployed):
+                self.deployment.warnings.append(
+                    f"{name_of(service)} keeps secret {used.secret_name} instead of"
+                    f" {later.spec.annotations.name}, because its profile is inactive:"
+                    " set COMPOSE_PROFILES"
+                )
 
     def _check_prepared(self, earlier: Sequence[Deployment]) -> None:
         """Have the client prepare its specs again if a deployment or removal has outdated them."""

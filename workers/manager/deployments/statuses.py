@@ -120,7 +120,7 @@ def _evaluate_applied(
         return Status(service, replicas.evaluate(tx, member, service), headline="failed to start")
     status = _evaluate_change(tx, deployment, member, service, now)
     seems_done = member.is_migration and status.progress.verdict is Verdict.CONVERGED
-    if seems_done and deployment.next_step and migrations.is_outstanding(tx, service):
+    if seems_done and migrations.is_outstanding(tx, service):
         progress = dataclasses.replace(_as_waiting(status.progress), converged=0, goal="complete")
         status = dataclasses.replace(status, progress=progress)
     return status

@@ -11,6 +11,7 @@ from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import dependencies, stopping
 from swarmd.rules.lifecycle.dependencies import Condition
 from swarmd.rules.releases import deployments, revisions
+from swarmd.rules.replicas import traits
 from swarmd.rules.replicas.releases import has_release, release_of
 from swarmd.store import ReadTx, by
 from swarmd.store.tables import task_name
@@ -284,7 +285,7 @@ def removed_predecessors(tx: ReadTx, service: api.Service, task: api.Task) -> li
     names = affinity.volume_names(task.spec)
     return (
         _removed_namesakes(tx, service, task)
-        + _rolled_back(tx, service)
+        + _rolled_back(tx, service, task)
         + [
             other
             for node_id in sorted({pin.node_id for pin in affinity.volume_pins(tx, task)})
@@ -296,7 +297,7 @@ def removed_predecessors(tx: ReadTx, service: api.Service, task: api.Task) -> li
     )
 
 
-def _rolled_back(tx: ReadTx, service: api.Service) -> list[api.Task]:
+def _rolled_back(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Task]:
     """Return the tasks that a rollback removes, if it brings this service back in their place."""
     stack = tx.stack_histories.get(stack_history.history_id(stack_history.stack_of(service.spec)))
     rollback = (
@@ -314,11 +315,13 @@ def _rolled_back(tx: ReadTx, service: api.Service) -> list[api.Task]:
         return []
     removed = (item.service_id for item in members if item.change == Deployment.REMOVE)
     return [
-        task
+        other
         for key in removed
         if tx.services.get(key) is None or runs.is_scheduled(service)  # A job finishes its run.
-        for task in tx.tasks.find(by.service(key))
-        if holds_slot(tx, task)
+        for other in tx.tasks.find(by.service(key))
+        # A site does not wait for a worker, which can take minutes to stop.
+        if holds_slot(tx, other)
+        and (traits.serves_clients(other) or not traits.serves_clients(task))
     ]
 
 

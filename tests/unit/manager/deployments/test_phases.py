@@ -2,6 +2,7 @@
 
 import pytest
 
+from swarmd import api
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.errors import InvalidArgumentError
 from swarmd.rules import labels
@@ -9,7 +10,13 @@ from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import stopping
 from tests.unit.manager.common.history.releases import client, version_of
 from tests.unit.manager.control_plane import Condition, State
-from tests.unit.manager.deployments.stacks import AFTER_MIGRATION, member, migration, release
+from tests.unit.manager.deployments.stacks import (
+    AFTER_MIGRATION,
+    member,
+    migration,
+    release,
+    with_secret,
+)
 from workers.manager.common.history import retention
 
 AUTOMATIC = {"prune": True, "rollback_on_failure": True}
@@ -207,6 +214,35 @@ async def test_renamed_service_serves_until_the_switch_and_is_deleted_last(plane
     assert ([1], True) == (plane.versions(), has_socket(plane))
 
 
+@pytest.mark.parametrize("is_rollback", [False, True])
+async def test_renamed_site_does_not_wait_for_a_renamed_worker(plane, is_rollback):
+    releases = [("web", "worker"), ("site", "queue")]
+    for version, (web, worker) in enumerate(releases[: 1 + is_rollback], 1):
+        await plane.run(migration(1), site(web, version), member(worker, version), prune=True)
+    plane.ignore_stop("queue" if is_rollback else "worker")
+    if is_rollback:
+        await plane.begin(action=Deployment.ROLLBACK)
+    else:
+        await plane.begin(migration(1), site("site", 2), member("queue", 2), prune=True)
+    await plane.wait(10)
+    assert [1] == plane.versions()
+    assert [] == plane.versions("worker") if is_rollback else plane.service("queue") is None
+
+
+async def test_deployment_that_changes_only_a_migration_waits_for_its_result(plane):
+    def specs(version):
+        first, web = migration(version), release(1)[1]
+        first.replicated.replicas = 1
+        return first, web
+
+    await plane.run(*specs(1))
+    plane.slow.add(("migrate", 2))
+    deployment = await plane.finish(await plane.begin(*specs(2)), 30)
+    assert Deployment.RUNNING == deployment.state
+    await plane.report(*plane.running(plane.service("migrate")), State.FAILED)
+    assert Deployment.FAILED == (await plane.finish(deployment)).state
+
+
 @pytest.mark.parametrize("repair", ["automatic", "rollback", "deployment"])
 async def test_failed_rename_starts_the_same_service_again(plane, repair):
     await plane.run(migration(1), site("web", 1))
@@ -340,6 +376,19 @@ async def test_pruning_keeps_the_services_of_inactive_profiles(plane):
     await plane.run(member("web", 1), member("worker", 1), member("old", 1))
     await plane.run(member("web", 2), prune=True, inactive=["worker"])
     assert (["web", "worker"], [1]) == (names(plane), plane.versions("worker"))
+
+
+async def test_inactive_service_that_keeps_a_replaced_secret_is_named(plane):
+    old = await plane.add_secret("key")
+    await plane.run(*(with_secret(member(name, 1), old) for name in ("web", "worker")))
+    version = {"name": "key.2", "labels": {labels.VERSION_OF: "key"}}
+    request = api.CreateSecretRequest(spec={"annotations": version, "data": b"two"})
+    web = with_secret(
+        member("web", 1), (await plane.control.CreateSecret(request, client())).secret
+    )
+    web.task.container.secrets[0].secret_name = "key.2"
+    (warning,) = (await plane.run(web, inactive=["worker"])).warnings
+    assert warning.startswith("worker keeps secret key instead of key.2, because its profile")
 
 
 async def test_large_stack_is_staged_and_pruned_in_batches(plane):
