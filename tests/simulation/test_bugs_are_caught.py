@@ -45,9 +45,9 @@ from workers.manager.deployments import (
     changes,
     excuses,
     halting,
+    locks,
     outcomes,
     phases,
-    plans,
     status_cache,
     tracking,
 )
@@ -591,7 +591,7 @@ def deployment_error(invariant, seed):
 
 @deployment_error("lock", seed=8)
 def deployment_that_ignores_locks(patch):
-    patch.setattr(plans.Plan, "_lock", lambda self, locks: self.deployment.locks.extend(locks))
+    patch.setattr(locks, "acquire", lambda tx, deployment, names: deployment.locks.extend(names))
 
 
 @deployment_error("migration", seed=3)

@@ -25,7 +25,11 @@ from workers.manager.deployments import (
     changes,
     halting,
     program_changes,
+    pruning,
+    restoration,
+    staging,
     statuses,
+    steps,
     tracking,
 )
 from workers.manager.orchestrators import start_order
@@ -49,7 +53,7 @@ def apply(
             deployment.cause = deployment.cause or error
         _enter(tx, deployment, Deployment.FAILED if deployment.cause else Deployment.SUCCEEDED, now)
     elif isinstance(decision, tracking.Succeed):
-        if not changes.delete_pruned(tx, deployment, now):
+        if not pruning.delete_pruned(tx, deployment, now):
             return
         deployment.warnings.extend(decision.warnings[:_MAX_WARNINGS])
         if deployment.members and deployment.action not in deployments.OPERATIONS:
@@ -59,7 +63,7 @@ def apply(
     elif is_rollback:
         _restore_checkpoint(tx, deployment, now, rng)
     else:
-        changes.apply_pending(tx, deployment, changes.staged_specs(tx, deployment), now, rng)
+        steps.apply_pending(tx, deployment, staging.read(tx, deployment), now, rng)
 
 
 def confirm(tx: WriteTx, stack: str, note: RevisionNote, now: float, seen: Collection[str]) -> None:
@@ -157,7 +161,7 @@ def _restore_checkpoint(tx: WriteTx, deployment: Deployment, now: float, rng: Ra
         for name in changes.running_migrations(tx, deployment.subject)
         if name in changed or restore.changes_service(tx, history, deployment.checkpoint, name)
     }
-    restored = changes.restore_stack(
+    restored = restoration.restore_stack(
         tx,
         history,
         deployment.checkpoint,

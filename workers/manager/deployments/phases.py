@@ -4,7 +4,7 @@
     build    `build_tasks` prepare the new releases beside the running programs.
     migrate  The first rows of PHASES change the migrations, and what they need.
     switch   The other rows change the rest.
-    remove   `changes.delete_pruned` deletes the pruned services after a success.
+    remove   `pruning.delete_pruned` deletes the pruned services after a success.
 
 A service keeps its spec until its step, so a crash, a reboot or a schedule starts the old release.
 Within a step, the orchestrators apply `depends_on`.
@@ -182,9 +182,6 @@ def holds(member: Deployment.Member) -> bool:
 
 def assign(change: Change) -> bool:
     """Give each member its step, and return whether one step has to wait for another."""
-    awaited = dependencies.awaited(api.Service(spec=spec) for spec in change.specs.values())
-    for name in awaited & change.specs.keys():
-        change.members[name].is_migration = True
     steps = (names for phase in PHASES for names in phase.steps(change))
     for step, names in enumerate(steps, 1):
         for member in (change.members[name] for name in names):

@@ -11,7 +11,7 @@ from swarmd.rules.releases import spec_diff
 from swarmd.store import ReadTx, WriteTx
 from workers.manager.common.history import recording, service_history, verdict
 from workers.manager.control import env_formats, restore, service_writes
-from workers.manager.deployments import changes, operations
+from workers.manager.deployments import changes, operations, retries
 
 
 def plan(
@@ -25,8 +25,8 @@ def plan(
     env_formats.select_for_new_secrets(tx, spec, service.id)
     if not (differences := spec_diff.compare(stopping.started(service.spec), spec)):
         # Between two crashes, a start would find nothing to do.
-        retries = not services.is_job(service) and changes.needs_retry(tx, service, now)
-        deployment.action = Deployment.RESTART if retries else Deployment.START
+        is_retry = not services.is_job(service) and retries.is_needed(tx, service, now)
+        deployment.action = Deployment.RESTART if is_retry else Deployment.START
         start = StartOperationRequest(action=deployment.action, service_ids=[service.id])
         operations.plan(tx, start, deployment)
         return []

@@ -4,13 +4,18 @@ from collections.abc import Collection
 from typing import Final
 
 from swarmd import api
+from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.rules import labels
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import stopping
+from swarmd.rules.releases import deployments
 from swarmd.rules.runtime import replica_data
 from swarmd.rules.settings import options
-from swarmd.store import ReadTx
-from workers.manager.common.history import migrations
+from swarmd.store import ReadTx, WriteTx
+from workers.manager.common.history import migrations, record_removal, recording
+from workers.manager.control import service_writes
+from workers.manager.deployments import changes
 
 _ADDRESS_OPTIONS: Final = ("domain", "listen", "socket")
 """Prefixes of the options that give a service an address."""
@@ -54,3 +59,32 @@ def retired_spec(
             if option.name.startswith(_ADDRESS_OPTIONS):
                 options.set_option(spec, option, "")
     return spec if stopping.is_off(spec) else stopping.stopped(spec)
+
+
+def retire(
+    tx: WriteTx, service: api.Service, spec: api.ServiceSpec, note: RevisionNote
+) -> api.Service:
+    """Give a pruned service its last spec. A rollback or the next deployment undoes the stop."""
+    if spec == service.spec:
+        return service
+    retired = service_writes.set_spec(tx, service, spec, note, is_deployment=True)
+    if stopping.is_stopped(spec) and not stopping.is_stopped(service.spec):
+        return changes.hold(tx, service.id)
+    return retired
+
+
+def delete_pruned(tx: WriteTx, deployment: Deployment, now: float) -> bool:
+    """Delete the next of the services that are out of use, and return whether none is left."""
+    cause = RevisionNote.STACK_ROLLBACK if deployment.restored else RevisionNote.UPDATE
+    note = changes.new_note(deployment, cause, now)
+    note.restored = deployment.restored
+    pruned = [
+        member
+        for member in deployments.current_members(deployment)
+        if member.change == Deployment.REMOVE and tx.services.get(member.service_id)
+    ]
+    deleted = list(changes.batch(tx, pruned, {}))
+    with recording.batch(tx):
+        for member in deleted:
+            record_removal(tx, service_writes.get_service(tx, member.service_id), note)
+    return len(deleted) == len(pruned)

@@ -31,17 +31,21 @@ def enqueue(tx: WriteTx, request: Deployment, revision: int, now: float, rng: Ra
                 ended = tx.deployments.copy(other.id)
                 outcomes.cancel(tx, ended, f"a rollback by {author}", now, rng)
                 tx.deployments.update(ended)
-    replace_waiting(tx, stack, f"a later {deployments.noun(request)} by {author}", now)
+    replace_waiting(tx, stack, request, now)
     request.state, request.scope[:] = Deployment.WAITING, [stack]
     return tx.deployments.create(request)
 
 
-def replace_waiting(tx: WriteTx, stack: str, successor: str, now: float) -> None:
+def replace_waiting(tx: WriteTx, stack: str, successor: Deployment, now: float) -> None:
+    """Fail the stack's waiting request, if it has one."""
+    author = successor.origin.author or "another client"
     for other in tx.deployments.find():
         if other.state == Deployment.WAITING and other.subject == stack:
             replaced = tx.deployments.copy(other.id)
             replaced.state, replaced.interrupted = Deployment.FAILED, True
-            replaced.cause = f"{successor} replaced it before it started"
+            replaced.cause = (
+                f"a later {deployments.noun(successor)} by {author} replaced it before it started"
+            )
             replaced.since.CopyFrom(times.timestamp(now))
             tx.deployments.update(replaced)
 

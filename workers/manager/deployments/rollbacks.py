@@ -6,7 +6,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.api.protos.revisions_pb2 import RevisionNote, StackHistory, StackRevision
 from swarmd.errors import FailedPreconditionError
 from swarmd.rules.lifecycle import switching
@@ -15,7 +15,16 @@ from swarmd.store import WriteTx
 from workers.manager.common.history import stack_history
 from workers.manager.common.placement.data_changes import DataChanges
 from workers.manager.control import restore, service_writes, stack_targets
-from workers.manager.deployments import changes, excuses, outcomes
+from workers.manager.deployments import (
+    changes,
+    checkpoints,
+    excuses,
+    locks,
+    outcomes,
+    requests,
+    restoration,
+    retries,
+)
 
 _UNSUCCESSFUL: Final = (Deployment.FAILED, Deployment.CANCELLED, Deployment.ROLLED_BACK)
 
@@ -29,10 +38,27 @@ class Rollback:
     now: float
     rng: Random
 
-    def plan(
+    def plan(self, request: StartDeploymentRequest) -> dict[str, api.ServiceSpec]:
+        """Restore a revision, and return the specs that retry failed services."""
+        tx, deployment, stack = self.tx, self.deployment, request.subject
+        if request.session and not (request.queued or request.revision):
+            requests.check_script(tx, deployment, self.now)
+        locks.acquire(tx, deployment, [deployments.stack_lock(stack)])
+        migrations, existing = changes.running_migrations(tx, stack), changes.by_name(tx, stack)
+        history = restore.read_stack(tx, stack, self.now)
+        has_canary = any(map(canaries.is_active, existing.values()))
+        if not (has_canary or stack_history.has_failed(history.revisions[-1])):
+            checkpoints.take(tx, deployment, history.revisions[-1], existing, existing)
+        specs = self._return_to(
+            history, request.revision, locks.history_of(tx, deployment.locks[0])
+        )
+        locks.protect(deployment, migrations)
+        return specs
+
+    def _return_to(
         self, history: StackHistory, requested: int, earlier: Sequence[Deployment]
     ) -> dict[str, api.ServiceSpec]:
-        """Restore a revision, or choose one for 0. Return the specs that retry failed services."""
+        """Restore the requested revision, or choose one for 0."""
         tx, deployment = self.tx, self.deployment
         # A failed deployment may have made no revision, so the one before it would be too old.
         failed = None if requested else _last_failed(history, earlier)
@@ -52,15 +78,15 @@ class Rollback:
             number = self._before_canaries(history, number or stack_targets.choose(tx, history))
             self._restore(history, restore.get_revision(history, number), failed)
             self._end_canaries()
-        retries = self._plan_members()
+        retried = self._plan_members()
         # A service that fails in both releases must not bring the unwanted one back.
         has_way_back = deployment.checkpoint.revision not in (0, deployment.restored)
-        deployment.rollback_on_failure = has_way_back and not retries
+        deployment.rollback_on_failure = has_way_back and not retried
         if not deployment.rollback_on_failure:  # The next attempt has the same target.
             deployment.checkpoint.CopyFrom(Deployment.Checkpoint())
             deployment.checkpoint.revision = 0 if requested else deployment.restored
         outcomes.mark_attempt(tx, deployment.subject, failed=follows_failure)
-        return retries
+        return retried
 
     def _before_canaries(self, history: StackHistory, number: int) -> int:
         """Return the given revision, or the one before it if it only started a current canary."""
@@ -83,7 +109,7 @@ class Rollback:
         deployment.restored, before = revision.number, self._services()
         originals = restore.members_of(tx, revision, {})  # The restoration may prune them.
         deployment.members.extend(
-            changes.restore_stack(
+            restoration.restore_stack(
                 tx, history, target, self._note(), self.rng, warnings=deployment.warnings
             )
         )
@@ -112,7 +138,7 @@ class Rollback:
                 continue
             if member.change:
                 member.down[:] = excuses.for_rollback(self.tx, service, self.now)
-            elif changes.retries_in_rollback(self.tx, service, self.now):
+            elif retries.is_needed_in_rollback(self.tx, service, self.now):
                 specs[member.name] = switching.forced(service.spec)
                 member.change, member.pending = Deployment.RETRY, True
         return specs

@@ -22,11 +22,14 @@ from workers.manager.common.write_retry import is_store_failure
 from workers.manager.control import domain_checks, service_writes
 from workers.manager.control.handlers import Context
 from workers.manager.deployments import (
-    changes,
+    checkpoints,
     excuses,
+    locks,
     outcomes,
     plans,
     restored_paths,
+    staging,
+    steps,
     stopped_stacks,
     tracking,
 )
@@ -147,7 +150,7 @@ class DeploymentsApi(DeploymentsServicer):
             if request.action == Deployment.ROLLBACK and self._stat:
                 await restored_paths.check(self._store, request.subject, begin, self._stat)
             plan = await self._store.update(begin)
-        except plans.Blocked as blocked:
+        except locks.Blocked as blocked:
             return blocked.response
         except SwarmError as error:
             if request.action == Deployment.DEPLOY and not is_store_failure(error):
@@ -185,8 +188,8 @@ class DeploymentsApi(DeploymentsServicer):
         return messages.RejectDeploymentResponse()
 
     def _reject(self, stack: str, tx: WriteTx) -> None:
-        if not any(map(deployments.is_active, plans.history_of(tx, deployments.stack_lock(stack)))):
-            plans.confirm_current(tx, stack, self._clock.now())
+        if not any(map(deployments.is_active, locks.history_of(tx, deployments.stack_lock(stack)))):
+            checkpoints.confirm_current(tx, stack, self._clock.now())
         outcomes.mark_attempt(tx, stack, failed=True)
 
     def _store_next(self, plan: plans.Plan, tx: WriteTx) -> Deployment:
@@ -194,9 +197,9 @@ class DeploymentsApi(DeploymentsServicer):
         if not deployments.has_unstored_specs(deployment):
             return deployment
         if deployment.next_step:
-            changes.stage(tx, deployment, plan.specs, plan.builds, now=now, rng=self._rng)
+            staging.stage(tx, deployment, plan.specs, plan.builds, now=now, rng=self._rng)
         else:
-            changes.apply_pending(tx, deployment, plan.specs, now, self._rng, is_late=True)
+            steps.apply_pending(tx, deployment, plan.specs, now, self._rng, is_late=True)
         return tx.deployments.update(deployment)
 
     def _fail(self, deployment_id: str, cause: str, tx: WriteTx) -> Deployment:
@@ -238,7 +241,7 @@ class DeploymentsApi(DeploymentsServicer):
     ) -> messages.ListDeploymentsResponse:
         tx = self._store.view()
         lock = request.stack and deployments.stack_lock(request.stack)
-        response = messages.ListDeploymentsResponse(deployments=plans.history_of(tx, lock))
+        response = messages.ListDeploymentsResponse(deployments=locks.history_of(tx, lock))
         for deployment in response.deployments:
             del deployment.members[:], deployment.rollback_members[:]
         return response

@@ -29,7 +29,7 @@ from workers.manager.common import slots
 from workers.manager.common.facts import facts_of
 from workers.manager.common.history import builds, migrations
 from workers.manager.common.placement import dirty, fit, outages
-from workers.manager.deployments import build_tasks, changes, replicas, stopped_stacks
+from workers.manager.deployments import build_tasks, changes, replicas, steps, stopped_stacks
 from workers.manager.orchestrators import manual_starts, start_order
 
 _MAX_HOSTS: Final = 5
@@ -130,7 +130,7 @@ def _evaluate_pending(
     tx: ReadTx, member: Deployment.Member, service: api.Service | None
 ) -> Status | None:
     """Return what delays a change: the build of its release, or a run that it would end."""
-    if service and changes.awaits_run(tx, member):
+    if service and steps.awaits_run(tx, member):
         return _await_run(service)
     if own := build_tasks.find(tx, member):
         task, progress = own[0], build_tasks.evaluate(tx, own)

@@ -21,7 +21,7 @@ from swarmd.rules.replicas import failures as task_failures
 from swarmd.rules.settings import options
 from swarmd.store import ReadTx
 from workers.manager.common.history import early_crashes, service_history
-from workers.manager.deployments import changes, excuses, phases, removals, stopped_stacks
+from workers.manager.deployments import changes, excuses, phases, removals, steps, stopped_stacks
 from workers.manager.deployments.status_cache import StatusCache
 from workers.manager.deployments.statuses import (
     Status,
@@ -157,7 +157,7 @@ class Tracker:
         if failure := find_interference(tx, deployment):
             return failure
         members = deployments.current_members(deployment)
-        pending = [item for item in members if item.pending and not changes.awaits_run(tx, item)]
+        pending = [item for item in members if item.pending and not steps.awaits_run(tx, item)]
         if pending and (decision := self._decide_pending(tx, deployment, pending)):
             return decision
         statuses, failed, waiting = self._classify(tx, deployment, now)
@@ -220,9 +220,8 @@ class Tracker:
         for member, status in excuses.apply(tx, deployment, current):
             statuses[member.name] = status
             if member.pending and member.staged:  # Its own progress has yet to begin.
-                (failed if status.progress.verdict is Verdict.FAILED else waiting)[member.name] = (
-                    status
-                )
+                group = failed if status.progress.verdict is Verdict.FAILED else waiting
+                group[member.name] = status
                 continue
             verdict = self._confirm(tx, deployment, member, status, now)
             if verdict is Verdict.CONVERGED and _is_on_trial(tx, deployment, member, status, now):

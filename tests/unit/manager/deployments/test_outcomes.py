@@ -13,7 +13,7 @@ from tests.unit.manager.common.history.releases import client, version_of
 from tests.unit.manager.control_plane import State
 from tests.unit.manager.deployments.stacks import member, migration, release, with_secret
 from workers.manager.common.history import recording
-from workers.manager.deployments import plans
+from workers.manager.deployments import locks
 
 
 async def test_deployment_succeeds_only_after_its_dependents_are_updated(plane):
@@ -308,7 +308,7 @@ async def test_only_the_latest_deployments_are_kept(plane):
 
 
 async def test_total_number_of_deployments_is_limited(plane, monkeypatch):
-    monkeypatch.setattr(plans, "_RETAINED", 3)
+    monkeypatch.setattr(locks, "_RETAINED", 3)
     started = [(await plane.run(member("web", 1))).id for _ in range(5)]
     assert set(started[2:]) == {item.id for item in plane.store.view().deployments.find()}
 

@@ -124,5 +124,5 @@ async def test_removal_waits_for_a_migration_and_replaces_the_waiting_deployment
     await plane.finish(await plane.begin_removal())
     assert [] == plane.store.view().services.find()
     assert (await start(plane, waiting)).deployment.cause.startswith(
-        "a removal by alice on a replaced it"
+        "a later removal by alice on a replaced it"
     )
