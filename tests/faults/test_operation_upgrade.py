@@ -10,6 +10,7 @@ from swarmd.rpc.control_socket import dial_control
 from swarmd.security import data_key
 from swarmd.state.state_dir import StateDir
 from swarmd.store import SqliteBackend, Store
+from tests.integration.deployments import stacks
 from tests.integration.outcomes.shop import Shop
 from tests.support.nodes.cluster import wait
 from tests.support.paths import ROOT
@@ -49,6 +50,28 @@ def test_commands_work_with_the_manager_and_the_data_of_either_release(tmp_path)
             switch_release(node, following)
         assert 3 == len(node.ctl("deployment", "ls", "--quiet").stdout.split())
         assert 0 == node.ctl("rm", "shop").returncode
+
+
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize("is_upgrade", [True, False], ids=["upgrade", "going back"])
+def test_release_changes_during_the_migration_of_a_deployment(tmp_path, is_upgrade):
+    old = install_release(check_out(LAST_RELEASE, tmp_path / "source"), tmp_path / "old")
+    new = install_release(ROOT, tmp_path / "new")
+    first, second = (old, new) if is_upgrade else (new, old)
+    with UpgradableNode("--engine-addr=supervisor://") as node:
+        node.use(first)
+        node.start()
+        stacks.ctl(node, f"{stacks.write_release(tmp_path, 1)} shop")
+        deploy = stacks.write_release(tmp_path, 2, stacks.until_released("true"))
+        stacks.ctl(node, f"{deploy} --detach shop")
+        wait((tmp_path / "started").exists, "the migration")
+        switch_release(node, second)
+        (tmp_path / "released").touch()
+        stacks.ctl(node, "deployment attach shop", 0 if is_upgrade else 1)
+        if not is_upgrade:  # That release cannot apply the staged specs.
+            assert ["1"] == stacks.served(tmp_path)
+            stacks.ctl(node, f"{deploy} shop")
+        assert ["1", "2"] == stacks.served(tmp_path)
 
 
 @pytest.fixture

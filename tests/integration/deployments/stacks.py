@@ -36,6 +36,10 @@ def write_release(directory, version, migration="true", **fields):
     return f"stack deploy -c {file}"
 
 
+def until_released(then):
+    return f"touch started; until test -e released; do sleep 0.05; done; {then}"
+
+
 def served(directory):
     return (directory / "served").read_text().split()
 

@@ -7,7 +7,7 @@ import signal
 import pytest
 import yaml
 
-from tests.integration.deployments.stacks import ctl, served, spawn, write_release
+from tests.integration.deployments.stacks import ctl, served, spawn, until_released, write_release
 from tests.support.nodes.cluster import RealNode, wait
 
 pytestmark = pytest.mark.timeout(300)
@@ -18,10 +18,6 @@ def node():
     with RealNode("--hostname=one") as node:
         node.run()
         yield node
-
-
-def until_released(then):
-    return f"touch started; until test -e released; do sleep 0.05; done; {then}"
 
 
 def test_failed_first_migration_is_reported_with_its_output(node, tmp_path):
