@@ -109,6 +109,9 @@ async def _show_failures(
                 message = f"{failure.service}: {failure.delay}: {reason}"
         _print([message, *(f"  | {line.expandtabs()}" for line in failure.output)])
         _print(words.release_hint(failure.output, is_read_only=failure.read_only_release))
+    if operation.state == Deployment.ROLLED_BACK:
+        _print([f"{operation.subject} is back at revision {operation.restored}"])
+        return
     failed = {failure.service for failure in operation.failures if not failure.delay}
     scaled = {member.name for member in operation.members if member.change == Deployment.SCALE}
     for name, (service, progress) in results.items():

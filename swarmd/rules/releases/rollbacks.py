@@ -49,7 +49,7 @@ def choose(
 
     A canary returns to the release of the other replicas, and a paused rollback keeps its target.
     `as_restored` applies the secrets that a restoration keeps. A service `is_unreached` if the last
-    attempt to change it has failed first, or is still to reach it.
+    attempt to change it has failed before it did.
     """
     name, has_previous = service.spec.annotations.name, service.HasField("previous_spec")
     previous = _previous_revision(service, history)

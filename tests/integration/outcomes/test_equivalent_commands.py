@@ -103,7 +103,9 @@ def first_release_crashes(shop):
 
 def outage_paused_the_rollback(shop):
     first_release_crashes(shop)
-    shop.run("rollback shop", 1)
+    shop.run("service rollback --detach shop_web")
+    inspect = ("service", "inspect", "shop_web")
+    wait(lambda: "rollback paused" in shop.node.ctl(*inspect).stdout, "the pause", 60)
     shop.file("broken-web-1").unlink()
 
 
@@ -123,9 +125,9 @@ SITUATIONS = [  # with the exit status, and the releases of `web` when the comma
     ("scale", new_replica_crashes, 1, [1, 1]),
     ("rollback", second_release_runs, 0, [1, 1]),
     ("rollback", canary_refused_a_deployment, 0, [2, 2]),
-    ("rollback", release_was_rolled_back, 0, [1, 1]),
-    ("rollback", deployment_only_fails, 0, [1, 1]),
-    ("rollback", first_release_crashes, 1, [2]),
+    ("rollback", release_was_rolled_back, 1, [1, 1]),
+    ("rollback", deployment_only_fails, 1, [1]),
+    ("rollback", first_release_crashes, 1, [2, 2]),
     ("rollback", outage_paused_the_rollback, 0, [1, 1]),
     ("restart", migration_has_failed, 0, [1, 1]),
     ("restart", restart_crashes, 1, None),

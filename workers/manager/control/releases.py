@@ -48,13 +48,13 @@ class ReleasesApi(ReleasesServicer):
         operation = tx.deployments.get(history[-1].note.origin.client)
         is_deployed = operation is not None and operation.action == Deployment.DEPLOY
         try:
+            _check_undeployed(tx, service)
             target = rollbacks.choose(
                 service,
                 history,
                 lambda item: restored[item.number],
                 is_deployed=is_deployed,
-                is_unreached=not response.revisions[-1].failed
-                and _is_unreached(tx, service, history[-1]),
+                is_unreached=_is_unreached(tx, service, response.revisions[-1]),
             )
         except FailedPreconditionError as error:
             response.rollback.refusal = str(error)
@@ -150,13 +150,21 @@ class ReleasesApi(ReleasesServicer):
         return service_writes.new_note(self._store.view(), cause, context, self._clock.now())
 
 
-def _is_unreached(tx: ReadTx, service: api.Service, current: messages.Revision) -> bool:
-    """Return whether a running or failed deployment of the service's stack has not changed it."""
+def _check_undeployed(tx: ReadTx, service: api.Service) -> None:
+    """Refuse a plain rollback during a deployment, which may be another client's."""
     stack = stack_history.stack_of(service.spec)
     for item in filter(deployments.is_active, tx.deployments.find()):
         if (item.action, item.subject) == (Deployment.DEPLOY, stack):
-            return current.note.origin.client != item.id
-    history = stack_history.read(tx, stack).revisions if stack else []
+            raise FailedPreconditionError(
+                f"the deployment of {stack} is still running, so nothing was rolled back: to end"
+                f" and undo it, run `swarmd rollback {stack}`"
+            )
+
+
+def _is_unreached(tx: ReadTx, service: api.Service, current: messages.Revision) -> bool:
+    """Return whether the stack's last deployment has failed before it changed the service."""
+    stack = stack_history.stack_of(service.spec)
+    history = stack_history.read(tx, stack).revisions if stack and not current.failed else []
     working = stack_history.last_working(history)
     member = messages.StackRevision.Member(service_id=service.id, revision=current.number)
     is_working = working is not None and member in working.members.values()

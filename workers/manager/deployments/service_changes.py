@@ -9,12 +9,13 @@ from typing import Final
 from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.api.protos.deployments_pb2 import AwaitChangesRequest, Deployment
+from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.errors import InvalidArgumentError
 from swarmd.rules.lifecycle import moves, stopping
 from swarmd.rules.releases import canaries
 from swarmd.store import ReadTx, by
 from workers.manager.common.history import service_history, stack_history
-from workers.manager.control import service_writes
+from workers.manager.control import restore, service_writes
 from workers.manager.deployments import changes, excuses, operations
 from workers.manager.orchestrators import start_order
 
@@ -34,6 +35,9 @@ def plan(tx: ReadTx, request: AwaitChangesRequest, deployment: Deployment, now: 
         changed.append(service := service_writes.get_service(tx, change.service.id))
         deployment.members.append(_new_member(tx, service, change, now))
     operations.describe(deployment, [member.name for member in deployment.members], changed)
+    if len(changed) == 1 and request.changes[0].kind == Deployment.RESTORE:
+        deployment.checkpoint.revision = _replaced_by_rollback(tx, changed[0])
+        deployment.rollback_on_failure = bool(deployment.checkpoint.revision)
     known = {member.name for member in deployment.members}
     while changed:
         for name in sorted(start_order.unmet_dependencies(tx, changed.pop()).keys() - known):
@@ -42,6 +46,15 @@ def plan(tx: ReadTx, request: AwaitChangesRequest, deployment: Deployment, now: 
                 if stack_history.stack_of(other.spec) in deployment.scope:  # as roles allow
                     changes.observe(tx, deployment.members.add(), other)
                     changed.append(other)
+
+
+def _replaced_by_rollback(tx: ReadTx, service: api.Service) -> int:
+    """Return the revision that returns if a requested rollback fails, or 0 if it did not work."""
+    *earlier, current = stack_history.read_service(tx, service)
+    if services.is_job(service) or not earlier or current.note.cause != RevisionNote.ROLLBACK:
+        return 0
+    is_usable = not (earlier[-1].failed or restore.find_problem(tx, earlier[-1]))
+    return earlier[-1].number if is_usable and earlier[-1].note.cause != RevisionNote.CANARY else 0
 
 
 def _new_member(tx: ReadTx, service: api.Service, change: Change, now: float) -> Deployment.Member:

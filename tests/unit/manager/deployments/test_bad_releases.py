@@ -78,13 +78,21 @@ async def test_repeating_a_failed_rollback_finishes_it(plane, first, again, fail
         await plane.run(web(version, rollback=ONE_BY_ONE, update=ONE_BY_ONE))
     plane.broken.add(("web", 1))
     for _ in range(failures):
-        state = (await first(plane)).state
-        await plane.wait(20)
-        if first is roll_back_stack:
-            assert (Deployment.ROLLED_BACK, [2, 2, 2]) == (state, plane.versions())
-        else:
-            assert (Deployment.FAILED, [2, 2]) == (state, plane.versions())
-            assert services.update_paused(plane.service())
+        assert Deployment.ROLLED_BACK == (await first(plane)).state
+        assert [2, 2, 2] == plane.versions()
+    plane.broken.clear()
+    result = await again(plane)
+    assert (Deployment.SUCCEEDED, [1, 1, 1]) == (result.state, plane.versions()), result.cause
+
+
+@pytest.mark.parametrize("again", [roll_back_stack, roll_back_service])
+async def test_repeating_a_paused_rollback_finishes_it(plane, again):
+    for version in (1, 2):
+        await plane.run(web(version, rollback=ONE_BY_ONE, update=ONE_BY_ONE))
+    plane.broken.add(("web", 1))
+    await plane.roll_back("web")  # Nothing follows the rollback of a Docker client.
+    await plane.wait(20)
+    assert (True, [2, 2]) == (services.update_paused(plane.service()), plane.versions())
     plane.broken.clear()
     result = await again(plane)
     assert (Deployment.SUCCEEDED, [1, 1, 1]) == (result.state, plane.versions()), result.cause

@@ -102,12 +102,13 @@ async def test_script_rolls_back_only_its_own_deployment(plane):
     assert [2] == plane.versions()
 
 
-async def test_service_is_not_rolled_back_before_the_deployment_reaches_it(plane):
+@pytest.mark.parametrize("name", ["migrate", "web"])
+async def test_service_is_not_rolled_back_during_a_deployment(plane, name):
     for version in (1, 2):
         await plane.run(*release(version))
     plane.slow.add(("migrate", 3))
     await plane.begin(*release(3))
-    assert "nothing to undo" in (await plane.history()).rollback.refusal
+    assert "is still running" in (await plane.history(name)).rollback.refusal
 
 
 @pytest.mark.parametrize("is_job", [False, True])
