@@ -360,12 +360,14 @@ class Rollout:
         return _seconds_between(running, task) <= self._failure_window
 
     def _track_progress(self, key: Key, task: api.Task) -> None:
+        is_orphaned = task.status.state == api.TaskState.ORPHANED  # Its restart tests the release.
         if tasks.is_wanted(task) and tasks.impairment(task) is Impairment.UNHEALTHY:
             self._in_progress.add(key)
             if conditions.is_unhealthy(task.status):
                 self._unhealthy[key] = tasks.name(task)
         elif (tasks.is_serving(task) and reloads.is_pending(task, task.status)) or (
-            tasks.is_wanted(task) and (self._is_unconfirmed(task) or _has_lost_port(task))
+            tasks.is_wanted(task)
+            and (is_orphaned or self._is_unconfirmed(task) or _has_lost_port(task))
         ):
             self._in_progress.add(key)
         elif task.status.state >= api.TaskState.RUNNING and not tasks.is_excused(task):

@@ -287,3 +287,11 @@ def test_health_verdict_in_the_monitor_period_fails_the_update_before_the_task_e
         harness.observe(rollout, 1)
         verdict = rollout.step(harness.now).verdict
         assert expected == (verdict and verdict.state)
+
+
+def test_first_task_that_loses_its_node_proves_nothing():
+    update = UpdateHarness(2, parallelism=1)
+    (first,) = update.rollout().step(update.now).replace
+    update.replace(first)
+    update.report(1, State.ORPHANED)
+    assert [] == update.rollout().step(update.now + 60).replace
