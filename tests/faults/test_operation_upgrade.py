@@ -124,7 +124,7 @@ def test_commands_while_a_manager_joins(old_shop):
     restart_with(shop.node, lambda tx: tx.nodes.create(joining))
 
     shop.write(release=2)
-    daily = ("deploy", "rollback shop", "rm shop", "stop shop", "restart web")
+    daily = ("rollback shop", "deploy", "rm shop", "stop shop", "restart web")
     for line in (*daily, "stack stop shop", "service stop shop_web"):
         output = " ".join(shop.run(line, 1).split())
         assert "no service was changed" in output, line

@@ -162,7 +162,7 @@ def test_rollback_after_a_failed_replica_count_changes_nothing(node, shell):
     for value in "12":
         shell.run(f"start app --env A={value} -- flock -n lock sleep 1d")
     shell.run("start app --replicas 2 -- flock -n lock sleep 1d", 1)
-    assert "Nothing to roll back" in shell.run("rollback app")
+    assert "has already been rolled back" in shell.run("rollback app", 1)
     assert variables(node, "A") == ["2"]
 
 
