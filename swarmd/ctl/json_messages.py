@@ -262,6 +262,7 @@ class Member(Message):
     staged: bool = False
     is_migration: bool = False
     builds: Sequence[str] = ()
+    image_id: str = ""
 
 
 class DeploymentFailure(Message):

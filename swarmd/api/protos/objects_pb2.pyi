@@ -1071,7 +1071,7 @@ class Task(_message.Message):
         """Prefer the current tag to the recorded build."""
         @_builtins.property
         def undone(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-            """The IDs of the builds that rollbacks have undone since the recorded one was deployed."""
+            """The IDs of the builds that a rollback has undone, or a deployment has held back."""
 
         def __init__(
             self,

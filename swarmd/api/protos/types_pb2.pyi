@@ -2224,7 +2224,7 @@ class TaskStatus(_message.Message):
         lacks_recorded: _builtins.bool
         """The node does not have the build that the service has recorded."""
         skips_tag: _builtins.bool
-        """The task was to take the current tag, but that names a build which a rollback has undone."""
+        """The task was to take the current tag, but that names one of its `undone` builds."""
         def __init__(
             self,
             *,

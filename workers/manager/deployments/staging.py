@@ -7,7 +7,7 @@ from swarmd import api
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.errors import FailedPreconditionError
-from swarmd.rules.releases import revisions
+from swarmd.rules.releases import _builds, revisions
 from swarmd.store import WriteTx, by
 from workers.manager.deployments import build_tasks, changes
 
@@ -27,6 +27,7 @@ def stage(
     unstaged = (item for item in deployment.members if item.pending and not item.staged)
     for member in changes.batch(tx, unstaged, specs):
         key, member.staged = _staged_id(deployment, member), True
+        member.image_id = _builds.of_spec(specs[member.name])
         tx.revisions.create(Revision(id=key, service_id=deployment.id, spec=specs[member.name]))
         build_tasks.start(tx, member, builds.get(member.name, ()), now, rng)
     note_next_step(deployment)

@@ -10,7 +10,7 @@ from swarmd.rules.lifecycle import stopping
 from swarmd.rules.releases import _builds
 from swarmd.store import by
 from tests.unit.manager.common.history.releases import spec
-from tests.unit.manager.deployments.stacks import member, migration
+from tests.unit.manager.deployments.stacks import AFTER_MIGRATION, member, migration
 
 ONE, TWO = (f"sha256:{digit * 64}" for digit in "12")
 
@@ -132,6 +132,18 @@ async def test_job_avoids_the_build_that_a_rollback_of_its_stack_has_undone(plan
     await plane.finish(await plane.begin_operation(Deployment.RESTART, service_ids=[job.id]))
     task = max(plane.store.view().tasks.find(by.service(job.id)), key=tasks.created)
     assert (True, [TWO]) == (task.build_choice.takes_tag, task.build_choice.undone)
+
+
+async def test_restart_avoids_a_build_whose_migration_has_failed(plane):
+    site = member("site", 1, AFTER_MIGRATION)
+    await plane.run(migration(1), site, web(ONE))
+    plane.broken.add(("migrate", 2))
+    for version, recorded, undone in ((2, ONE, [TWO]), (3, TWO, [])):
+        await plane.run(migration(version), site, web(TWO), rollback_on_failure=True)
+        await restart(plane)
+        await plane.wait(20)
+        task = current(plane)
+        assert (recorded, undone) == (_builds.of_task(task), task.build_choice.undone)
 
 
 @pytest.mark.parametrize("change", ["restart", "deployment", "update"])

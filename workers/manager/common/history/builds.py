@@ -68,6 +68,9 @@ def instruct(tx: ReadTx, service: api.Service, task: api.Task) -> None:
     others = stack_history.list_services(tx, stack) if stack else []
     users = {service.id, *(item.id for item in others if _builds.of_service(item) == build)}
     undone = {image_id for key in users for image_id in _undone(tx, key)}
+    for deployment in tx.deployments.find() if stack else ():  # Its migration may have failed.
+        unreached = (item for item in deployment.members if item.pending)
+        undone.update(item.image_id for item in unreached if item.service_id in users)
     task.build_choice.undone[:] = sorted(undone - {"", build})
 
 
@@ -215,8 +218,8 @@ def describe_choice(service: api.Service, current: list[api.Task], *, is_restore
         build = docker_objects.short_id(report.image_id)
         if report.skips_tag:
             return (
-                f"{name} keeps build {build}, because a rollback has undone the one that {image}"
-                " names: deploy that again, or build another"
+                f"{name} keeps build {build}, because the one that {image} names has been rolled"
+                " back or has not passed its migration: deploy that again, or build another"
             )
         if report.lacks_recorded and is_restored:
             return f"{name} runs build {build} of {image}: its node lacks the restored one"
