@@ -38,8 +38,16 @@ def _unmet(tx: ReadTx, service: api.Service) -> dict[str, tuple[api.Service, Con
         name: (dependency, condition)
         for name, condition in dependencies.read(service.spec).items()
         if (dependency := _find_service(tx, name)) is not None
-        and not dependencies.is_met(condition, dependency, tx.tasks.find(by.service(dependency.id)))
+        and not _is_met(tx, service, dependency, condition)
     }
+
+
+def _is_met(tx: ReadTx, service: api.Service, other: api.Service, condition: Condition) -> bool:
+    if not dependencies.is_met(condition, other, tx.tasks.find(by.service(other.id))):
+        return False
+    # A migration runs once, so it must not connect to a database that is being replaced.
+    needs_server = condition is not Condition.COMPLETED and migrations.runs_once(tx, service)
+    return not (needs_server and _is_updating(tx, other))
 
 
 def _is_migration_of(tx: ReadTx, service: api.Service, other: api.Service) -> bool:

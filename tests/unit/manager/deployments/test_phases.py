@@ -125,6 +125,29 @@ async def test_dependencies_of_a_migration_are_updated_first(plane):
     assert [[2], [2], [1]] == [plane.versions(name) for name in ("db", "migrate", "web")]
 
 
+@pytest.mark.parametrize(
+    ("condition", "works"), [("db", True), ("db=healthy", True), ("db=healthy", False)]
+)
+async def test_migration_waits_for_the_update_of_its_database(plane, condition, works):
+    def specs(version):
+        yield container("db", "postgres", version)
+        yield step("migrate", "app", version, condition)
+        yield container("web", "app", version, "migrate=completed")
+
+    await plane.run(*specs(1))
+    plane.ignore_stop("db")
+    (old,) = plane.running(plane.service("db"))
+    if not works:
+        plane.broken.add(("db", 2))
+    deployment = await plane.begin(*specs(2), **AUTOMATIC)
+    await plane.wait(5)
+    assert ("migrate", 2) not in plane.started
+    await plane.report(old, State.SHUTDOWN)
+    state = (await plane.finish(deployment)).state
+    assert (Deployment.SUCCEEDED if works else Deployment.ROLLED_BACK) == state
+    assert works == (("migrate", 2) in plane.started)
+
+
 async def test_dependency_of_a_second_migration_waits_for_the_first(plane):
     def specs(version):
         yield step("migrate", "app", version)
