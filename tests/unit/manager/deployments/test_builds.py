@@ -10,7 +10,7 @@ from swarmd.rules.lifecycle import stopping
 from swarmd.rules.releases import _builds
 from swarmd.store import by
 from tests.unit.manager.common.history.releases import spec
-from tests.unit.manager.deployments.stacks import AFTER_MIGRATION, member, migration
+from tests.unit.manager.deployments.stacks import AFTER_MIGRATION, member, migration, release
 
 ONE, TWO = (f"sha256:{digit * 64}" for digit in "12")
 
@@ -144,6 +144,17 @@ async def test_restart_avoids_a_build_whose_migration_has_failed(plane):
         await plane.wait(20)
         task = current(plane)
         assert (recorded, undone) == (_builds.of_task(task), task.build_choice.undone)
+
+
+@pytest.mark.parametrize("has_migration", [False, True])
+async def test_schedule_takes_no_undeployed_build_in_a_stack_with_a_migration(plane, has_migration):
+    job = migration(1)
+    job.annotations.name, job.task.container.image = "bill", "app"
+    job.annotations.labels.update({labels.CRON: "@every 60s", **web(ONE).annotations.labels})
+    await plane.run(job, *(release(1) if has_migration else ()))
+    await plane.wait(70)
+    own = plane.store.view().tasks.find(by.service(plane.service("bill").id))
+    assert {not has_migration} == {task.build_choice.takes_tag for task in own}
 
 
 @pytest.mark.parametrize("change", ["restart", "deployment", "update"])

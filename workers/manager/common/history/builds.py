@@ -15,7 +15,8 @@ from swarmd.api import services, tasks, times
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote
 from swarmd.features import docker_objects
 from swarmd.rules import labels
-from swarmd.rules.lifecycle import stopping
+from swarmd.rules.jobs import runs
+from swarmd.rules.lifecycle import dependencies, stopping
 from swarmd.rules.releases import _builds, canaries, revisions
 from swarmd.rules.replicas.releases import has_release
 from swarmd.store import ReadTx, WriteTx, by
@@ -66,6 +67,9 @@ def instruct(tx: ReadTx, service: api.Service, task: api.Task) -> None:
     # A restart of the stack adopts a build for its services, and leaves its jobs to take the tag.
     stack = stack_history.stack_of(service.spec) if task.build_choice.takes_tag else ""
     others = stack_history.list_services(tx, stack) if stack else []
+    if runs.is_scheduled(service) and _builds.of_spec(service.spec):
+        # Only a deployment runs the migration that another build may need.
+        task.build_choice.takes_tag = not dependencies.awaited(others)
     users = {service.id, *(item.id for item in others if _builds.of_service(item) == build)}
     undone = {image_id for key in users for image_id in _undone(tx, key)}
     for deployment in tx.deployments.find() if stack else ():  # Its migration may have failed.
