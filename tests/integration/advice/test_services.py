@@ -96,9 +96,9 @@ def test_rollback_after_an_automatic_rollback(node):
     ctl(node, "service update --env-add=V=2 undo")
     flags = "--update-failure-action=rollback", "--workdir=/no/such/directory"
     assert node.ctl("service", "update", *flags, "undo").returncode == 1
-    warning = ctl(node, "service rollback undo")
-    assert "\n1 " in follow(node, warning, "swarmctl service history")
-    follow(node, warning, "swarmd rollback --to")
+    error = refusal(node, "service rollback undo")
+    assert "\n1 " in follow(node, error, "swarmctl service history")
+    follow(node, error, "swarmd rollback --to")
     assert variables(node, "undo") == '["V=1"]'
 
 

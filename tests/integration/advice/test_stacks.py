@@ -52,13 +52,16 @@ def test_failed_rollback(node, tmp_path):
     old, moved = tmp_path / "old", tmp_path / "moved"
     old.mkdir()
     ctl(node, f"{write_release(old, 1)} back")
-    ctl(node, f"{write_release(tmp_path, 2)} back")
+    refusal(node, f"{write_release(tmp_path, 2, command=['true'])} back")
     old.rename(moved)
+    assert "\n1 " in follow(node, refusal(node, "stack rollback back"), "swarmctl stack history")
+    old.touch()
     error = refusal(node, "stack rollback back")
     assert "\n1 " in follow(node, error, "swarmctl stack history")
+    old.unlink()
     moved.rename(old)
     follow(node, error, "swarmctl stack rollback --to")
-    wait(lambda: served(old) == ["1", "1"], "the old version")
+    wait(lambda: served(old)[:2] == ["1", "1"], "the old version")
 
 
 @pytest.mark.timeout(120)
