@@ -219,6 +219,8 @@ def check_first_batch(cluster: ClusterModel, task: api.Task, now: float) -> Viol
         return
     if (config := defaults.interpolate(service.spec).update).parallelism != 1:
         return
+    if any(TaskLabel.UPDATE.read(other) == version for other in cluster.slot_peers(task)):
+        return  # It restarts a task of the update.
     others = [
         other
         for other in cluster.tasks.values()
