@@ -141,6 +141,10 @@ def test_scheduled_run_gets_no_guessed_release(seed):
     assert scenario.Scenario(seed, Plan(nodes=2, services=6, faults=faults)).run().violation is None
 
 
+def test_earlier_release_does_not_start_beside_a_draining_task():
+    assert scenario.Scenario(695, Plan()).run().violation is None
+
+
 @pytest.mark.parametrize("seed", [70, 395, 555])
 def test_history_names_only_releases_that_worked(seed):
     faults = tuple(name for name in KINDS if name != "jobs")  # those of 0.8.0

@@ -23,6 +23,7 @@ from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import breakers
 from swarmd.rules.lifecycle.task_restarts import max_delay
 from swarmd.rules.networking import domains
+from swarmd.rules.replicas.releases import has_release
 from swarmd.rules.scheduling import pairs
 from swarmd.store import (
     AnyChange,
@@ -313,7 +314,9 @@ def stopping_tasks(tx: ReadTx, service: api.Service, task: api.Task) -> list[api
 
 
 def _drains_beside(service: api.Service, task: api.Task, old: api.Task) -> bool:
-    return domains.request_seconds(old) > 0 and update_plan.starts_first(service, [task, old])
+    is_current = has_release(task, service.spec)  # The order of a later release is not its own.
+    may_overlap = is_current and update_plan.starts_first(service, [task, old])
+    return may_overlap and domains.request_seconds(old) > 0
 
 
 def _awaited_dependencies(tx: ReadTx, service: api.Service, task: api.Task) -> list[str]:
