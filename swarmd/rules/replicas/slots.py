@@ -33,6 +33,8 @@ class Facts:
     history: Sequence[Revision] = ()
     commit: Commit | None = None
     """The commit of the last revision."""
+    is_abandoned: bool = False
+    """Whether a deployment has stopped the service, and has then failed or been cancelled."""
     record: ServiceRecord | None = None
     is_local: bool = False
     """Whether these are the tasks of one node, and a manager may never react to their exits."""

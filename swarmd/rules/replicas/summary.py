@@ -274,6 +274,15 @@ class Rule(NamedTuple):
 
 RULES: Final[tuple[Rule, ...]] = (
     Rule(
+        "It has worked, and a failed or cancelled deployment has left it stopped",
+        lambda s: s.facts.is_abandoned and s.facts.record and s.facts.record.working_digest,
+        State.FAILED,
+        lambda s: (
+            "an unfinished deployment has stopped it; deploy again, or run"
+            f" `swarmd rollback {s.service.spec.annotations.labels[labels.STACK]}`"
+        ),
+    ),
+    Rule(
         "It is stopped",
         lambda s: stopping.is_stopped(s.service.spec),
         State.STOPPED,

@@ -5,12 +5,12 @@ from typing import Any
 
 from swarmd import api
 from swarmd.store import Store
-from swarmd.store.tables import KINDS
+from swarmd.store.tables import ALL_KINDS, KINDS
 
 
 def table(tx: Any, obj: Any) -> Any:
     """Return the transaction's table for the object's type."""
-    return getattr(tx, type(obj).DESCRIPTOR.name.lower() + "s")
+    return getattr(tx, next(kind.table for kind in ALL_KINDS if isinstance(obj, kind.message)))
 
 
 async def add(store: Store, *objects: Any) -> None:

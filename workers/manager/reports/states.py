@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.api import services
 from swarmd.api.protos.states_pb2 import ListStatesRequest, ListStatesResponse
 from swarmd.api.protos.states_pb2_grpc import StatesServicer
 from swarmd.common.clock import Clock
@@ -58,6 +59,7 @@ class StateCache:
             wait=dependencies.describe_unmet(start_order.unmet_dependencies(tx, service)),
             history=history,
             commit=commit if commit.id else None,
+            is_abandoned=_is_abandoned(tx, service),
         )
         is_fresh = known and (known.facts.now or 0.0) <= now < known.expires_at
         if not (known and is_fresh) or _has_changed(known.facts, facts):
@@ -65,11 +67,19 @@ class StateCache:
         return known
 
 
+def _is_abandoned(tx: ReadTx, service: api.Service) -> bool:
+    if services.is_job(service) or not service.deployed_scale.held:
+        return False
+    history = tx.stack_histories.get(stack_history.history_id(stack_history.stack_of(service.spec)))
+    return history is not None and any(map(stack_history.has_failed, history.revisions[-1:]))
+
+
 def _has_changed(old: Facts, new: Facts) -> bool:
     before, after = (
         (item.service, item.nodes, item.breaker, item.record, *item.tasks) for item in (old, new)
     )
-    return (old.wait, old.commit) != (new.wait, new.commit) or not _are_same(before, after)
+    added = operator.attrgetter("wait", "commit", "is_abandoned")
+    return added(old) != added(new) or not _are_same(before, after)
 
 
 def _are_same(first: Sequence[object], second: Sequence[object]) -> bool:

@@ -18,6 +18,7 @@ from tests.unit.manager.deployments.stacks import (
     with_secret,
 )
 from workers.manager.common.history import retention
+from workers.manager.reports.states import StateCache
 
 AUTOMATIC = {"prune": True, "rollback_on_failure": True}
 
@@ -279,6 +280,24 @@ async def test_failed_rename_starts_the_same_service_again(plane, repair):
         await plane.run(migration(1), site("web", 1), prune=True)
     assert (["migrate", "web"], [1]) == (names(plane), plane.versions())
     assert (service_id, True) == (plane.service().id, has_socket(plane))
+
+
+async def test_service_that_a_cancelled_rename_leaves_stopped_is_a_problem(plane):
+    async def state():
+        (summary,) = await cache.read(plane.clock.now(), [plane.service().id])
+        return summary.has_problem, summary.reason
+
+    cache = StateCache(plane.store)
+    await plane.run(migration(1), site("web", 1))
+    await plane.wait(60)
+    plane.ignore_stop("web")
+    deployment = await plane.begin(migration(2), site("site", 2), **AUTOMATIC)
+    await plane.wait(5)
+    assert stopping.is_stopped(plane.service().spec)
+    assert not (await state())[0]
+    await plane.cancel(deployment)
+    reason = "an unfinished deployment has stopped it; deploy again, or run `swarmd rollback shop`"
+    assert (True, reason) == await state()
 
 
 async def test_pruned_database_stops_first_if_the_migration_needs_its_volume(plane):

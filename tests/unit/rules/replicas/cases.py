@@ -5,6 +5,8 @@ from dataclasses import dataclass, field
 from swarmd import api
 from swarmd.api import tasks, times
 from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.api.protos.revisions_pb2 import StackHistory
+from swarmd.api.protos.states_pb2 import ServiceRecord
 from swarmd.rules import labels
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import dependencies, stopping
@@ -13,7 +15,7 @@ from swarmd.rules.replicas.slots import Facts
 from swarmd.rules.replicas.summary import Summary
 from swarmd.rules.supervisor_programs import LABEL, Identity
 from tests.support.objects import builders, job_runs
-from workers.manager.common.history import migrations
+from workers.manager.common.history import migrations, stack_history
 
 NOW = 1_700_000_000
 S, Update = api.TaskState, api.UpdateStatus
@@ -130,6 +132,12 @@ def stopped():
     return service
 
 
+def abandoned():
+    service = stopped()
+    service.spec.annotations.labels[labels.STACK], service.deployed_scale.held = "shop", True
+    return service
+
+
 def canary():
     service = web(update=Update.PAUSED)
     service.canary.spec_version.index, service.canary.status.state = 1, Update.UPDATING
@@ -186,6 +194,14 @@ class Case:
         )
         breaker.next_at.seconds = NOW + 20
         self.breakers = {breaker.id: breaker} if self.is_held else {}
+        self.stored = [self.node, *self.services, *self.breakers.values()]
+        self.facts = {}
+        if self.service.deployed_scale.held:
+            record = ServiceRecord(id=self.service.id, working_digest=b"worked")
+            history = StackHistory(id=stack_history.history_id("shop"), name="shop")
+            history.revisions.add(number=1, outcome="INTERRUPTED")
+            self.stored += record, history
+            self.facts = {"record": record, "is_abandoned": True}
 
     def summarize(self):
         service, grouped = self.services[0], sources.by_service(self.tasks)
@@ -197,8 +213,8 @@ class Case:
             and not dependencies.is_met(condition, other, grouped[other.id])
         }
         breaker, wait = self.breakers.get(service.id), dependencies.describe_unmet(unmet)
-        nodes = {"a": self.node}
-        return Summary(Facts(service, grouped[service.id], nodes, NOW, breaker=breaker, wait=wait))
+        nodes, facts = {"a": self.node}, {"breaker": breaker, "wait": wait, **self.facts}
+        return Summary(Facts(service, grouped[service.id], nodes, NOW, **facts))
 
 
 def well(service, history, answer="running"):
@@ -236,6 +252,9 @@ CASES = {
     "between runs": well(scheduled(9, runs.Run.SUCCEEDED), [Run(S.COMPLETE)], "scheduled"),
     "run misses one time": well(scheduled(3700), [up(3700)]),
     "stopped": well(stopped(), [], "stopped: run `swarmd start web`"),
+    "abandoned": Case(
+        abandoned(), [], "failed: an unfinished deployment has stopped it", "converged"
+    ),
     "its stack is stopped": well(
         web(), [Run(S.READY, err=STACK_STOPPED)], f"stopped: {STACK_STOPPED}"
     ),

@@ -47,9 +47,7 @@ async def load(cluster, case):
         clock.set(seconds=task.meta.created_at.seconds - clock.now())
         await store_helpers.add(cluster.store, copy.deepcopy(task))
     clock.set(seconds=NOW - clock.now())
-    await store_helpers.add(
-        cluster.store, *copy.deepcopy([case.node, *case.services, *case.breakers.values()])
-    )
+    await store_helpers.add(cluster.store, *copy.deepcopy(case.stored))
 
 
 @pytest.mark.parametrize("name", CASES)

@@ -89,9 +89,9 @@ def _delays(summary: Summary) -> Iterator[tuple[object, float]]:
         if not (is_job and (item.state is State.FAILED or item.cause is Cause.CRASH_LOOP)):
             # The runs of a worker that recycles can be too short to be seen.
             states[item.task.id if item.recycles else item.slot.key] = item.state
-    if summary.state is State.OVERDUE or (
-        not states and summary.state in (State.PENDING, State.STARTING)
-    ):
+    is_absent = not states and summary.state in (State.PENDING, State.STARTING)
+    is_left_stopped = summary.facts.is_abandoned and summary.has_problem
+    if summary.state is State.OVERDUE or is_absent or is_left_stopped:
         states[None] = summary.state
     for key, state in states.items():
         yield key, STALL_SECONDS
