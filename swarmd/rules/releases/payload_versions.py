@@ -12,6 +12,8 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api.times import seconds
 from swarmd.rules.labels import VERSION_OF
+from swarmd.rules.lifecycle import stopping
+from swarmd.rules.runtime import secret_env
 
 _NUMBERED: Final = re.compile(r"(.+)\.([1-9][0-9]{0,8})", re.ASCII)
 
@@ -64,6 +66,19 @@ def update_references(spec: api.ServiceSpec, kind: str, older: Iterable[str], to
             setattr(reference, f"{kind}_name", to.spec.annotations.name)
             changed = True
     return changed
+
+
+def is_same_run(old: api.ServiceSpec, new: api.ServiceSpec) -> bool:
+    """Return whether a change only stops or starts the service, or rotates its secrets."""
+    return unversioned(old) == unversioned(new)
+
+
+def unversioned(spec: api.ServiceSpec) -> api.ServiceSpec:
+    result = stopping.started(spec)
+    for reference in result.task.container.secrets:
+        reference.secret_id = reference.secret_name = ""
+        secret_env.set_format(reference, expands=False)
+    return result
 
 
 def successor(name: str, candidates: Iterable[api.Secret]) -> api.Secret | None:

@@ -47,7 +47,9 @@ def release(version, replicas=2):
 
 def with_secret(spec, secret):
     spec.task.container.secrets.add(
-        secret_id=secret.id, secret_name="key", file={"name": "key", "uid": "0", "gid": "0"}
+        secret_id=secret.id,
+        secret_name=secret.spec.annotations.name,
+        file={"name": "key", "uid": "0", "gid": "0"},
     )
     return spec
 

@@ -4,6 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.protos.deployments_pb2 import Deployment
+from swarmd.ctl.stacks import dry_run
 from swarmd.errors import InvalidArgumentError
 from swarmd.rules import labels
 from swarmd.rules.jobs import runs
@@ -431,6 +432,21 @@ async def test_inactive_service_that_keeps_a_replaced_secret_is_named(plane):
     web.task.container.secrets[0].secret_name = "key.2"
     (warning,) = (await plane.run(web, inactive=["worker"])).warnings
     assert warning.startswith("worker keeps secret key instead of key.2, because its profile")
+
+
+@pytest.mark.parametrize("is_rolled_back", [False, True])
+async def test_client_predicts_whether_a_new_secret_runs_a_migration(plane, is_rolled_back):
+    web = member("web", 1, AFTER_MIGRATION)
+    old, new = [await plane.add_secret(name) for name in ("key", "other")]
+    await plane.run(with_secret(migration(1), old), web)
+    if is_rolled_back:
+        plane.broken.add(("migrate", 2))
+        await plane.run(with_secret(migration(2), old), web, **AUTOMATIC)
+    before = plane.service("migrate")
+    plane.started.clear()
+    await plane.run(with_secret(migration(1), new), web)
+    predicted = dry_run._runs_again(before, plane.service("migrate").spec)
+    assert predicted == (("migrate", 1) in plane.started) == (not is_rolled_back)
 
 
 async def test_large_stack_is_staged_and_pruned_in_batches(plane):

@@ -15,10 +15,9 @@ from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackRevisio
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import dependencies, stopping
 from swarmd.rules.lifecycle.dependencies import Condition
-from swarmd.rules.releases import revisions
+from swarmd.rules.releases import payload_versions, revisions
 from swarmd.rules.replicas import releases
 from swarmd.rules.replicas.releases import has_release
-from swarmd.rules.runtime import secret_env
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.history import recording, records, service_history, stack_history
 from workers.manager.common.placement import exclusive, unfinished_updates
@@ -38,7 +37,7 @@ def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: Revisio
     if note.cause in recording.ROLLBACKS:
         is_restored = _has_completed_before(tx, old, new)
     else:
-        is_restored = runs.is_restored(old) and _is_same_run(old.spec, new.spec)
+        is_restored = runs.is_restored(old) and payload_versions.is_same_run(old.spec, new.spec)
     if is_restored:
         mark_restored(new, old.spec)
         new.migration.restored.skipped |= runs.is_skipped(old)
@@ -175,26 +174,13 @@ def _succeeded_numbers(tx: ReadTx, service: api.Service) -> list[int]:
 
 def _has_completed_before(tx: ReadTx, old: api.Service, new: api.Service) -> bool:
     last = new.migration.completed_revision
-    completed, spec = {last, *_succeeded_numbers(tx, old)}, _without_secret_versions(new.spec)
+    completed, spec = {last, *_succeeded_numbers(tx, old)}, payload_versions.unversioned(new.spec)
     return any(
         (
             revision.completed
             or revision.number in completed
             or (revision.number < last and not revision.failed)
         )
-        and revisions.is_same(_without_secret_versions(revision.spec), spec)
+        and revisions.is_same(payload_versions.unversioned(revision.spec), spec)
         for revision in service_history.read(tx, old)
     )
-
-
-def _is_same_run(old: api.ServiceSpec, new: api.ServiceSpec) -> bool:
-    """Return whether a change only stops or starts the service, or rotates its secrets."""
-    return _without_secret_versions(old) == _without_secret_versions(new)
-
-
-def _without_secret_versions(spec: api.ServiceSpec) -> api.ServiceSpec:
-    result = stopping.started(spec)
-    for reference in result.task.container.secrets:
-        reference.secret_id = reference.secret_name = ""
-        secret_env.set_format(reference, expands=False)
-    return result
