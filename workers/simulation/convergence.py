@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import tasks
+from swarmd.api import services, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.task_labels import TaskLabel
 from swarmd.rules import defaults
@@ -265,22 +265,28 @@ def _policy_can_stop(spec: api.TaskSpec, task: api.Task) -> bool:
 
 def _has_unmet_dependency(cluster: ClusterModel, service: api.Service) -> bool:
     required = dependencies.read(service.spec).items()
+    runs_once = services.is_job(service) or dependencies.stays_completed(service)
     return any(
         not dependencies.is_met(condition, *cluster.find_service(name))
+        or (runs_once and _has_outdated_task(cluster, name))
         for name, condition in required
     )
+
+
+def _has_outdated_task(cluster: ClusterModel, name: str) -> bool:
+    other, own = cluster.find_service(name)
+    if other is None or services.is_job(other):
+        return False
+    desired = filter(model.is_desired, own)
+    return any(is_dirty(other, task, cluster.nodes.get(task.node_id)) for task in desired)
 
 
 def _waits_for_dependency(cluster: ClusterModel, service: api.Service) -> bool:
     """Return whether the update waits for a dependency, whose own update may never finish."""
     for name in dependencies.read(service.spec):
-        other, other_tasks = cluster.find_service(name)
-        if other is None or other.spec.WhichOneof("mode") not in ("replicated", "global"):
-            continue
-        state = other.update_status.state if other.HasField("update_status") else None
-        dirty = (is_dirty(other, task, cluster.nodes.get(task.node_id)) for task in other_tasks)
-        desired = map(model.is_desired, other_tasks)
-        if state in _BUSY or any(map(all, zip(dirty, desired, strict=True))):
+        other, _ = cluster.find_service(name)
+        is_busy = other and other.update_status.state in _BUSY and not services.is_job(other)
+        if is_busy or _has_outdated_task(cluster, name):
             return True
     return _has_unmet_dependency(cluster, service)
 

@@ -47,7 +47,7 @@ def _is_met(tx: ReadTx, service: api.Service, other: api.Service, condition: Con
         return False
     # A migration runs once, so it must not connect to a database that is being replaced.
     needs_server = condition is not Condition.COMPLETED and migrations.runs_once(tx, service)
-    return not (needs_server and _is_updating(tx, other))
+    return not (needs_server and any(may_be_running(tx, task) for task in _to_replace(tx, other)))
 
 
 def _is_migration_of(tx: ReadTx, service: api.Service, other: api.Service) -> bool:
@@ -265,14 +265,20 @@ def _find_service(tx: ReadTx, name: str) -> api.Service | None:
 
 def _is_updating(tx: ReadTx, service: api.Service) -> bool:
     """Return whether an update is in progress or about to start. A paused one does not count."""
+    is_running = services.update_in_progress(service) and not services.is_job(service)
+    return is_running or any(map(tasks.is_wanted, _to_replace(tx, service)))
+
+
+def _to_replace(tx: ReadTx, service: api.Service) -> Iterator[api.Task]:
+    """Yield the tasks of earlier specs, unless the update is paused or cannot reach them."""
     if services.is_job(service) or services.update_paused(service):
-        return False
-    return services.update_in_progress(service) or any(
-        task.desired_state <= api.TaskState.RUNNING
-        and not tasks.is_unreachable(task)
-        and dirty.is_dirty(service, task, tx.nodes.get(task.node_id))
-        for task in tx.tasks.find(by.service(service.id))
-    )
+        return
+    for task in tx.tasks.find(by.service(service.id)):
+        is_gone = tasks.is_unreachable(task) or (
+            tasks.is_terminal(task) and not tasks.is_wanted(task)
+        )
+        if not is_gone and dirty.is_dirty(service, task, tx.nodes.get(task.node_id)):
+            yield task
 
 
 def may_be_running(tx: ReadTx, task: api.Task | None) -> bool:

@@ -3,6 +3,7 @@
 import pytest
 
 from swarmd import api
+from swarmd.api import services
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.ctl.stacks import dry_run
 from swarmd.errors import InvalidArgumentError
@@ -148,6 +149,19 @@ async def test_migration_waits_for_the_update_of_its_database(plane, condition, 
     state = (await plane.finish(deployment)).state
     assert (Deployment.SUCCEEDED if works else Deployment.ROLLED_BACK) == state
     assert works == (("migrate", 2) in plane.started)
+
+
+async def test_job_does_not_wait_for_an_update_that_has_replaced_every_task(plane):
+    await plane.run(member("db", 1, replicas=2))
+    await plane.apply(
+        member(
+            "db", 2, replicas=2, update={"delay": {}, "monitor": {"seconds": 600}, "parallelism": 0}
+        )
+    )
+    await plane.apply(step("migrate", "app", 1, "db=healthy"))
+    await plane.wait(20)
+    assert services.update_in_progress(plane.service("db"))
+    assert ("migrate", 1) in plane.started
 
 
 async def test_dependency_of_a_second_migration_waits_for_the_first(plane):
