@@ -92,8 +92,13 @@ def release_was_rolled_back(shop):
 def deployment_only_fails(shop):
     release_crashes(shop)
     shop.write(release=2, failure_action="continue", delay="1h")
+    shop.run("stack deploy -c compose.yml shop", 1)
+
+
+def deployment_is_running(shop):
+    shop.file("unready-web").touch()
+    shop.write(release=2)
     shop.run("stack deploy --detach -c compose.yml shop")
-    wait(lambda: shop.state("web") == "failing", "the crash loop", 60)
 
 
 def first_release_crashes(shop):
@@ -126,7 +131,8 @@ SITUATIONS = [  # with the exit status, and the releases of `web` when the comma
     ("rollback", second_release_runs, 0, [1, 1]),
     ("rollback", canary_refused_a_deployment, 0, [2, 2]),
     ("rollback", release_was_rolled_back, 1, [1, 1]),
-    ("rollback", deployment_only_fails, 1, [1]),
+    ("rollback", deployment_only_fails, 0, [1, 1]),
+    ("rollback", deployment_is_running, 1, None),
     ("rollback", first_release_crashes, 1, [2, 2]),
     ("rollback", outage_paused_the_rollback, 0, [1, 1]),
     ("restart", migration_has_failed, 0, [1, 1]),
