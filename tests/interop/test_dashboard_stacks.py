@@ -89,7 +89,7 @@ def test_running_deployment_shows_progress_and_then_joins_the_history(node, page
     ctl(node, f"{write_release(tmp_path, 2, migration)} --detach shop")
     progress = "^running stack deploy started .* by .*shop_migrate 0 of 1 complete"
     wait_text(page, card("shop"), ".active", progress)
-    wait_text(page, card("shop"), ".active", "shop_web 1 of 1 running, waiting to be updated")
+    wait_text(page, card("shop"), ".active", "shop_web waiting for an earlier step")
     page.run(f"{card('shop')}.querySelector('summary').click()")
     (tmp_path / "go").touch()
     wait_text(page, card("shop"), ".latest", "failed$")
@@ -111,7 +111,7 @@ def test_rollback_buttons_name_their_target_and_skip_a_failed_release(node, page
     page.run(f"{row('shop_web')}.querySelector('button').click()")
     wait_text(page, "document", "#actions", "Roll back")
     page.run("[...document.querySelectorAll('#actions button')].at(-2).click()")
-    wait_text(page, "document", "#action-error", "already been rolled back")
+    wait_text(page, "document", "#action-error", "nothing to undo")
     assert page.run("document.querySelector('#confirm').disabled")
     page.run("document.querySelector('#action-dialog').close()")
 

@@ -23,6 +23,7 @@ from swarmd.rules.releases import deployments
 from swarmd.rules.releases.reports import summarize
 from workers.web.dashboard.views import View
 
+_MAX_STAGED: Final = 20
 _MAX_FOLLOWED: Final = 10  # each is a concurrent call, which counts against the user's budget
 _LOG_LINES: Final = 5
 _CALL_OPTIONS: Final = {"timeout": 30.0, "metadata": (NO_RECEIVE_LIMIT,)}
@@ -47,7 +48,10 @@ async def read_deployments(channel: aio.Channel, previous: Mapping[str, View]) -
         request = messages.GetDeploymentRequest(id=deployment.id, known_version=version)
         response = await stub.GetDeployment(request, **_CALL_OPTIONS)
         if response.deployment.meta.version.index == version:
-            views[deployment.id]["progress"] = [*map(_progress_view, response.progress)]
+            shown = {view["service"]: view for view in map(_progress_view, response.progress)}
+            staged = (item for item in response.deployment.members if item.pending and item.staged)
+            waiting = [_staged_view(item.name) for item in staged if item.name not in shown]
+            views[deployment.id]["progress"] = [*shown.values(), *waiting[:_MAX_STAGED]]
         elif deployment.id in previous:  # the response to a change has no progress
             views[deployment.id]["progress"] = previous[deployment.id]["progress"]
 
@@ -78,6 +82,11 @@ def _deployment_view(deployment: Deployment) -> View:
     }
 
 
+def _staged_view(name: str) -> View:
+    summary = "waiting for an earlier step"
+    return {"service": name, "summary": summary, "reasons": [], "done": 0, "desired": 1}
+
+
 def _progress_view(entry: messages.GetDeploymentResponse.Progress) -> View:
     summary = summarize(entry.service, deployments.to_progress(entry))
     done = entry.converged
@@ -85,7 +94,7 @@ def _progress_view(entry: messages.GetDeploymentResponse.Progress) -> View:
         summary += ", checking that they stay up"
     elif services.update_in_progress(entry.service):
         done = entry.updated
-    elif entry.updated < entry.converged == entry.desired:  # for example, until a migration ends
+    elif entry.updated < entry.converged == entry.desired:  # such as for a dependency
         summary, done = f"{summary}, waiting to be updated", entry.updated
     return {
         "service": entry.service.spec.annotations.name,
