@@ -50,7 +50,10 @@ def deploy(site, tmp_path):
             },
         }
         file.write_text(json.dumps({"services": {"api": service}}))
-        site.ctl("stack", "deploy", "-c", str(file), "shop")
+        # Without --detach, the command would wait for the connections that a test keeps open.
+        site.ctl("stack", "deploy", "--detach", "-c", str(file), "shop")
+        listing = ("deployment", "ls", "--format={{.State}}", "shop")
+        wait(lambda: set(site.ctl(*listing).split()) == {"succeeded"}, "the deployment")
         for node in (site.first, site.second):
             wait(lambda node=node: ask(site.client, node.host.address, 8092).isdigit(), "the port")
 
