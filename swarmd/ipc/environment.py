@@ -15,6 +15,9 @@ ALIVE_SECONDS: Final = "SWARMD_ALIVE_SECONDS"
 ORPHAN_SECONDS: Final = "SWARMD_ORPHAN_SECONDS"
 """The time that a subprocess may take to stop after its parent has exited."""
 
+WATCHED_PARENT: Final = "SWARMD_WATCHED_PARENT"
+"""The parent's PID and the seconds after which a subprocess kills it if it hangs, or 0."""
+
 TEMPLATE_FD: Final = "SWARMD_TEMPLATE_FD"
 """The socket on which the template process receives requests."""
 

@@ -6,7 +6,10 @@ non-inheritable, and close it.
 
 import asyncio
 import contextlib
+import fcntl
 import os
+import sys
+import termios
 from collections.abc import Callable
 from typing import Final
 
@@ -97,6 +100,14 @@ class LineWriter:
     def has_pending(self) -> bool:
         """Whether any data is still buffered."""
         return bool(self._pending)
+
+    @property
+    def unread_bytes(self) -> int:
+        """The number of bytes in the pipe that the reader has not taken."""
+        if not self._open:
+            return 0
+        count = fcntl.ioctl(self._descriptor, termios.FIONREAD, bytes(4))
+        return int.from_bytes(count, sys.byteorder)
 
     def write(self, line: bytes) -> None:
         """Send a line, which must include its newline. Lines are delivered in order."""

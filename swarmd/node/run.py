@@ -13,12 +13,14 @@ from swarmd.errors import CannotBootError, ExitStatus, SwarmError
 from swarmd.node.errors import NodeBrokenError
 from swarmd.node.node import Dependencies, Node
 from swarmd.node.signals import Request, RequestQueue
+from swarmd.supervision.worker_restarts import Limits
 from swarmd.system.processes.process import configure_process
 from swarmd.system.service_managers.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
 from swarmd.system.service_managers.units import is_host_stopping
 
 log = logs.get_logger(__name__)
 READY_TIMEOUT_SECONDS: Final = 60.0  # below the TimeoutStartSec of deploy/swarmd.service
+_HUNG_SECONDS: Final = 8.0
 
 
 async def run_node(
@@ -36,6 +38,9 @@ async def run_node(
     """
     configure_process()
     logs.set_up("swarmd", config.log_level, config.log_format)
+    if dependencies is None and os.environ.get("SUPERVISOR_ENABLED"):
+        # Elsewhere, nothing would start it again, and Ctrl+Z suspends it on purpose.
+        dependencies = Dependencies(limits=Limits(parent_seconds=_HUNG_SECONDS))
     node, requests = Node(config, dependencies), RequestQueue()
     with requests.listen_for_signals():
         await node.start()

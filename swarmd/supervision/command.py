@@ -1,5 +1,6 @@
 """The command line and environment of each subprocess."""
 
+import os
 import subprocess
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -12,6 +13,7 @@ from swarmd.ipc.environment import (
     ORPHAN_SECONDS,
     STATUS_FD,
     USER_LISTENERS,
+    WATCHED_PARENT,
 )
 from swarmd.launcher import IMPORT_ONLY, python_command
 from swarmd.supervision.environment import child_environment
@@ -95,6 +97,7 @@ def worker_environment(
         LOCK_FD: str(lock),
         ALIVE_SECONDS: str(min(limits.alive_period_seconds, limits.alive_seconds / 3)),
         ORPHAN_SECONDS: str(limits.orphan_seconds),
+        WATCHED_PARENT: f"{os.getpid()} {limits.parent_seconds}",
         LISTENERS: " ".join(map(str, listeners)),
         USER_LISTENERS: " ".join(map(str, user_listeners)),
     }

@@ -21,6 +21,7 @@ class Limits:
     alive_seconds: float = 7.0  # between later heartbeats
     alive_period_seconds: float = 2.0  # at most a third of `alive_seconds`
     orphan_seconds: float = 4.0  # to stop after the parent has exited
+    parent_seconds: float = 0.0  # until a subprocess kills a hung parent; 0 means never
     settled_seconds: float = 10.0  # the uptime after which an exit is not early
     failed_starts: int = 5
     short_lives: int = 10  # the maximum number of consecutive early exits

@@ -34,7 +34,7 @@ from swarmd.errors import (
     SwarmError,
 )
 from swarmd.ipc import messages
-from swarmd.ipc.environment import ALIVE_SECONDS, LOCK_FD, ORPHAN_SECONDS, STATUS_FD
+from swarmd.ipc.environment import ALIVE_SECONDS, LOCK_FD, ORPHAN_SECONDS, STATUS_FD, WATCHED_PARENT
 from swarmd.ipc.messages import (
     Alive,
     BadMessageError,
@@ -55,6 +55,7 @@ from swarmd.system.disks import DISK_ERRORS
 from swarmd.system.processes.process import configure_process
 from swarmd.system.processes.shortages import ThreadPool, is_shortage
 from workers.common.memory_trim import MemoryTrimmer
+from workers.common.parent_watchdog import ParentWatchdog
 
 Main = Callable[[ParentLink], Awaitable[None]]
 log = logs.get_logger(__name__)
@@ -112,7 +113,7 @@ class _ParentPipes:
         self._name = name
         self._unlock_key = ""
         self._key_file: Path | None = None
-        self._writer = LineWriter(int(os.environ.pop(STATUS_FD)))
+        self.writer = LineWriter(int(os.environ.pop(STATUS_FD)))
         stdin_fd = _detach_stdin()
         self._reader = LineReader(stdin_fd, self._on_line, self._on_parent_exit)
         _make_lock_non_inheritable()
@@ -120,8 +121,8 @@ class _ParentPipes:
 
     def report(self, message: Up) -> None:
         # Do not queue heartbeats for a parent that is not reading, for example in a debugger.
-        if not (isinstance(message, Alive) and self._writer.has_pending):
-            self._writer.write(messages.encode(message))
+        if not (isinstance(message, Alive) and self.writer.has_pending):
+            self.writer.write(messages.encode(message))
 
     def _on_line(self, line: bytes) -> None:
         try:
@@ -180,7 +181,9 @@ def _set_log_level(level: str) -> None:
 
 async def _send_heartbeats(pipes: _ParentPipes, period_seconds: float) -> None:
     """Send heartbeats from the event loop, so that they stop if the loop is blocked."""
+    watchdog = ParentWatchdog(os.environ.pop(WATCHED_PARENT, "0 0"), period_seconds)
     while True:
+        watchdog.check(pipes.writer.unread_bytes)
         pipes.report(Alive(__version__))
         await sleep_aligned(SystemClock(), period_seconds)
 
