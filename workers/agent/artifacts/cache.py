@@ -24,7 +24,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.common.clock import Clock
-from swarmd.common.concurrency import wait_event
+from swarmd.common.concurrency import time_limit, wait_event
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.features.artifacts import limits
@@ -44,6 +44,7 @@ from workers.agent.common.reclaimer import Reclaimer, Shortage
 from workers.common.reconcile import Failures
 
 log = get_logger(__name__)
+_SILENCE_SECONDS: Final = 600.0  # longer than all retries of a download
 
 FORMAT: Final = 1
 _SWEEP_SECONDS: Final = 600.0
@@ -365,7 +366,7 @@ async def _run_installer(
     try:
         process.stdin.write(json.dumps(message).encode())
         process.stdin.close()
-        async for line in process.stdout:
+        while line := await _read_progress(process.stdout):
             report(last_line := json.loads(line))
     except BaseException:
         with contextlib.suppress(ProcessLookupError):
@@ -380,3 +381,11 @@ async def _run_installer(
     if code:
         cause = f"was killed by signal {-code}" if code < 0 else f"exited with {code}"
         raise ArtifactError(f"the installer {cause}; the node's log may have details")
+
+
+async def _read_progress(output: asyncio.StreamReader) -> bytes:
+    try:
+        async with time_limit(_SILENCE_SECONDS):
+            return await output.readline()
+    except TimeoutError as error:
+        raise ArtifactError(f"the installer made no progress for {_SILENCE_SECONDS:g} s") from error

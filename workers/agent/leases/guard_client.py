@@ -7,15 +7,18 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks
+from swarmd.common.concurrency import first_of
 from swarmd.launcher import python_command
 from swarmd.rules.lifecycle import node_loss
 from swarmd.state.state_dir import PRIVATE_DIR, PRIVATE_FILE, StateDir
 from swarmd.system.files.file_locks import try_lock
+from swarmd.system.processes import starvation
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor.private_supervisord import environment
 from workers.agent.leases import lease_file
 from workers.agent.leases.holder import grace_seconds
 
+_START_SECONDS: Final = 15.0
 _GUARD_MODULE: Final = "workers.agent.leases.guard"
 
 
@@ -86,5 +89,10 @@ class GuardClient:
             cwd="/",
             env=environment(),
         )
-        if status := await process.wait():
+        try:
+            status = await first_of(process.wait(), starvation.expire(process.pid, _START_SECONDS))
+        except TimeoutError:
+            process.kill()
+            raise
+        if status:
             raise OSError(f"{_GUARD_MODULE} exited with status {status}")
