@@ -22,6 +22,7 @@ from swarmd.cli import supervisord as sv
 from swarmd.cli.containers import clean_up_containers, remove_networks
 from swarmd.cli.node_log import read_log
 from swarmd.cli.node_report import NodeReport
+from swarmd.cli.node_state import find_hung
 from swarmd.cli.systemd import find_unit, prepare_unit, start_unit
 from swarmd.ctl.boot import node_sections
 from swarmd.ctl.command_line.warning import warn
@@ -31,15 +32,18 @@ from swarmd.launcher import python_command
 from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir, supervisord_socket
 from swarmd.state.supervisord_files import relocated_conf
+from swarmd.state.supervisords import UNIX
 from swarmd.supervision.exits import last_error
 from swarmd.system import versions
 from swarmd.system.processes.process_exits import has_exited
 
 _POLL_SECONDS: Final = 0.05
+_CHECK_SECONDS: Final = 1.0
 _EXIT_SECONDS: Final = 10.0
 _TRACEBACK_LINES: Final = 60
 _EXITED_STATES: Final = frozenset({"FATAL", "EXITED", "STOPPED", "UNKNOWN", "BACKOFF"})
 _STOP_IN_ORDER: Final = "workers.agent.executors.supervisor.holders"
+_END_PROCESSES: Final = "workers.agent.executors.supervisor.leftovers"
 _SAVE_EXITS: Final = "workers.agent.wiring.unseen_exits"
 _TASK_NAME: Final = re.compile(r"\w+\.[0-9a-z]{25}")  # SLOT.ID
 
@@ -181,7 +185,7 @@ def start_failure(supervisord: sv.Supervisord, state_dir: StateDir) -> StartFail
     """Return the reason if supervisord has seen the node exit."""
     try:
         info = supervisord.program()
-    except UnavailableError:
+    except (UnavailableError, sv.HungError):
         info = None
     if info is None or info["statename"] not in _EXITED_STATES or not info["start"]:
         return None
@@ -209,6 +213,37 @@ def describe_rival(report: NodeReport) -> str:
     )
 
 
+def require_response(state_dir: StateDir, deadline: float) -> None:
+    """Raise if a supervisord hangs, before the command changes anything."""
+    if path := _find_hung(state_dir, deadline):
+        raise click.ClickException(supervisords.describe_hang(state_dir, f"{UNIX}{path}"))
+
+
+def _find_hung(state_dir: StateDir, deadline: float) -> Path | None:
+    return find_hung(state_dir, max(_CHECK_SECONDS, deadline - time.monotonic()))
+
+
+def end_hung_supervisord(state_dir: StateDir, deadline: float) -> bool:
+    """Kill the node's own supervisord if it hangs, and return whether it did."""
+    if (path := _find_hung(state_dir, deadline)) is None:
+        return False
+    directories = (state_dir.root, state_dir.supervisor)
+    pids = [supervisords.find_pid(item) for item in directories if supervisord_socket(item) == path]
+    if not any(pids) or time.monotonic() > deadline:
+        raise click.ClickException(supervisords.describe_hang(state_dir, f"{UNIX}{path}"))
+    warn("supervisord does not respond: stopping its programs, and then killing it")
+    # The kernel would kill the programs with it, without their stop signal.
+    end_processes(path, deadline)
+    os.kill(pids[0], signal.SIGKILL)
+    wait(functools.partial(has_exited, pids[0]), deadline, "supervisord has not exited")
+    return True
+
+
+def end_processes(socket: Path, deadline: float) -> None:
+    """Stop the processes of a supervisord that has crashed or hangs."""
+    _try_program(deadline, _END_PROCESSES, f"{UNIX}{socket}")
+
+
 def shut_down(state_dir: StateDir, deadline: float) -> bool:
     """Stop the tasks, the node and its networks. Return whether the node was running."""
     was_running = stop_node(state_dir, deadline, with_tasks=True)
@@ -227,7 +262,7 @@ def stop_node(state_dir: StateDir, deadline: float, *, with_tasks: bool = False)
     supervisord = sv.find_supervisord(state_dir, report.facts)
     pid = report.pid
     if with_tasks and pid and request_shutdown(pid):
-        wait(functools.partial(has_exited, pid), deadline, "tasks have not stopped")
+        _wait_for_tasks(functools.partial(has_exited, pid), state_dir, deadline)
         pid = 0
     info = supervisord.program() if supervisord.is_responding() else None
     if info and info["statename"] in ("RUNNING", "STARTING", "BACKOFF"):
@@ -262,7 +297,7 @@ def stop_tasks(state_dir: StateDir, deadline: float) -> None:
     """Stop the remaining host processes, each with its grace period."""
     if count_tasks(state_dir) or _has_lost_supervisord(state_dir):
         # If this fails, as in a damaged installation, the tasks still stop below, in no order.
-        _try_program(_STOP_IN_ORDER, state_dir, deadline)
+        _wait_for_tasks(_start_program(_STOP_IN_ORDER, state_dir.root).done, state_dir, deadline)
     _save_exits(state_dir, deadline)
     for supervisord in sv.supervisords(state_dir):
         if supervisord.task_ids is not None:
@@ -270,26 +305,51 @@ def stop_tasks(state_dir: StateDir, deadline: float) -> None:
             if problem and supervisord.tasks():
                 raise UnavailableError(f"cannot stop the tasks: {problem}")
             continue
+        call = _in_thread(functools.partial(supervisord.call, "swarmd.stopAllTasks", seconds=None))
+        _wait_for_tasks(call.done, state_dir, deadline)
         try:
-            _call_with_deadline(
-                deadline, functools.partial(supervisord.call, "swarmd.stopAllTasks")
-            )
+            call.result()
         except xmlrpc.client.Fault as fault:
             message = f"the supervisord at {supervisord.socket_path} cannot stop tasks: {fault}"
             raise UnavailableError(message) from fault
-    wait(lambda: count_tasks(state_dir) == 0, deadline, "tasks have not stopped")
+    _wait_for_tasks(lambda: count_tasks(state_dir) == 0, state_dir, deadline)
+    _require_none_stuck(state_dir)
+
+
+def _wait_for_tasks(have_stopped: Callable[[], bool], state_dir: StateDir, deadline: float) -> None:
+    """Wait while the tasks can still stop. Their grace periods may have no other limit."""
+    check_at = time.monotonic() + _CHECK_SECONDS
+    while not have_stopped():
+        if time.monotonic() > deadline:
+            raise click.ClickException(
+                "tasks have not stopped in time: each is killed when its grace period ends"
+            )
+        if time.monotonic() > check_at:
+            _require_none_stuck(state_dir)
+            check_at = time.monotonic() + _CHECK_SECONDS
+        time.sleep(_POLL_SECONDS)
+
+
+def _require_none_stuck(state_dir: StateDir) -> None:
+    for supervisord in sv.supervisords(state_dir):
+        if supervisord.task_ids is None and (stuck := supervisord.stuck()):
+            raise click.ClickException("\n".join(stuck))
 
 
 def _save_exits(state_dir: StateDir, deadline: float) -> None:
     """Save the exits that only supervisord knows. If that fails, those tasks run again."""
     if _count_in_states(state_dir, "EXITED"):
-        _try_program(_SAVE_EXITS, state_dir, deadline)
+        _try_program(deadline, _SAVE_EXITS, state_dir.root)
 
 
-def _try_program(module: str, state_dir: StateDir, deadline: float) -> None:
-    command = python_command(module, str(state_dir.root))
+def _try_program(deadline: float, module: str, argument: object) -> None:
+    wait(_start_program(module, argument).done, deadline, "the programs have not stopped")
+
+
+def _start_program(module: str, argument: object) -> Future[Any]:
+    command = python_command(module, str(argument))
     quiet = subprocess.DEVNULL  # It continues after a timeout, and must not hold a pipe open.
-    _call_with_deadline(deadline, lambda: subprocess.call(command, stdout=quiet, stderr=quiet))  # noqa: S603
+    return _in_thread(lambda: subprocess.call(command, stdout=quiet, stderr=quiet))  # noqa: S603
 
 
 def _has_lost_supervisord(state_dir: StateDir) -> bool:
@@ -301,8 +361,8 @@ def _has_lost_supervisord(state_dir: StateDir) -> bool:
     )
 
 
-def _call_with_deadline(deadline: float, call: Callable[[], Any]) -> None:
-    """Run a blocking call in a thread, and stop waiting for it at the deadline."""
+def _in_thread(call: Callable[[], Any]) -> Future[Any]:
+    """Run a blocking call in a thread that does not delay the command's exit."""
     outcome: Future[Any] = Future()
 
     def run() -> None:
@@ -312,12 +372,7 @@ def _call_with_deadline(deadline: float, call: Callable[[], Any]) -> None:
             outcome.set_exception(error)
 
     threading.Thread(target=run, daemon=True).start()
-    try:
-        outcome.result(max(0.0, deadline - time.monotonic()))
-    except TimeoutError as error:
-        raise click.ClickException(
-            "tasks have not stopped in time: each is killed when its grace period ends"
-        ) from error
+    return outcome
 
 
 def stop_supervisords(state_dir: StateDir, deadline: float) -> None:

@@ -129,19 +129,22 @@ def _check_disk(state_dir: StateDir) -> str:
 
 def stall_error(state_dir: StateDir) -> str:
     """Return an error if a supervisord accepts connections but does not answer."""
+    path = find_hung(state_dir)
+    return supervisords.describe_hang(state_dir, f"{supervisords.UNIX}{path}") if path else ""
+
+
+def find_hung(state_dir: StateDir, seconds: float = _STALL_SECONDS) -> Path | None:
+    """Return the socket of a supervisord that accepts connections but does not answer in time."""
     for path in supervisords.sockets(state_dir):
         with socket.socket(socket.AF_UNIX) as probe, contextlib.suppress(OSError):
-            probe.settimeout(_STALL_SECONDS)
+            probe.settimeout(min(seconds, _STALL_SECONDS))
             try:
                 probe.connect(str(path))
                 probe.sendall(b"GET /none HTTP/1.0\r\n\r\n")
                 probe.recv(1)
             except (TimeoutError, BlockingIOError):
-                return (
-                    f"the supervisord at {path} did not respond in {_STALL_SECONDS:g} s:"
-                    " it may be suspended or out of file descriptors"
-                )
-    return ""
+                return path
+    return None
 
 
 def _exhausted_file_limit(pid: int) -> int | None:

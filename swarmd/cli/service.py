@@ -56,6 +56,7 @@ def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values:
         warn("--availability has no effect without --join-addr: use `swarmctl node drain`")
     upgrade_check.check_node(state_dir)
     if report.alive:
+        lifecycle.require_response(state_dir, time.monotonic() + timeout)
         _require_same_options(config, report, explicit, forget=forget_options)
     if report.ready:
         node_id = report.facts.get("node_id")
@@ -151,11 +152,16 @@ def stop(state_dir: Path, timeout: float, *, tasks: bool) -> None:
     directory = StateDir(state_dir)
     deadline = shutdown_deadline(timeout) if tasks else time.monotonic() + timeout
     with lifecycle.report_errors():
+        was_hung = tasks and lifecycle.end_hung_supervisord(directory, deadline)
+        if not tasks:
+            lifecycle.require_response(directory, deadline)
+        elif was_hung and (unit := find_unit(directory)):
+            unit.control("stop")  # systemd would start it again.
         running = lifecycle.count_tasks(directory)
         was_running = (lifecycle.shut_down if tasks else lifecycle.stop_node)(directory, deadline)
         if not lifecycle.count_tasks(directory):
             lifecycle.stop_supervisords(directory, deadline)
-    click.echo("swarmd is stopped" if was_running else "swarmd is not running")
+    click.echo("swarmd is stopped" if was_running or was_hung else "swarmd is not running")
     if warning := unsupervised.describe(directory):
         click.echo("\n".join(warning))
     elif running and not was_running:
@@ -168,6 +174,7 @@ def restart(config: Path | None, state_dir: Path, timeout: float) -> None:
     """Restart the node with its saved options, without stopping its tasks."""
     directory = StateDir(state_dir)
     report = NodeReport.read(directory)
+    lifecycle.require_response(directory, time.monotonic() + timeout)
     supervisord = preflight.supervisord_for_start(directory, "restart")
     with lifecycle.report_errors():
         has_node = locations.has_been_started(str(state_dir)) or find_unit(directory)

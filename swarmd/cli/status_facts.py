@@ -199,7 +199,7 @@ def _measure(pids: list[int], tasks: list[LocalTask]) -> dict[int, tuple[float, 
 
     def read() -> dict[int, Usage | None]:
         reader = UsageReader()
-        own = {pid: reader.read(pid, "", alone=True) for pid in pids if pid}
+        own = {pid: reader.read(pid, "") for pid in pids if pid}
         return own | {task.pid: reader.read(task.pid, task.id) for task in tasks if task.pid}
 
     before = read()

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
-from supervisor.xmlrpc import Faults, SupervisorTransport
+from supervisor.xmlrpc import Faults
 
 from swarmd.cli.last_options import (
     ADVERTISED,
@@ -34,9 +34,10 @@ from swarmd.cli.last_options import (
 from swarmd.cli.options import without_options
 from swarmd.cli.systemd import find_unit
 from swarmd.ctl.boot import node_sections
-from swarmd.errors import UnavailableError
+from swarmd.errors import SwarmError, UnavailableError
 from swarmd.launcher import python_command
 from swarmd.rpc.sockets import is_local_address, split_host_port
+from swarmd.rpc.unix_http import UnixTransport
 from swarmd.state import supervisord_files
 from swarmd.state.state_dir import (
     StateDir,
@@ -51,6 +52,8 @@ from swarmd.state.task_dirs import TaskDirs
 from swarmd.system.escaping import supervisor_value
 
 _BOOT_SECONDS: Final = 15.0
+_CALL_SECONDS: Final = 20.0  # At its start, it first ends the processes of its last run.
+_LAUNCH_SECONDS: Final = 60.0
 _STOP_SECONDS: Final = 40.0  # longer than stopwaitsecs, after which it is killed
 _POLL_SECONDS: Final = 0.05
 _INSTALLED: Final = Path("/etc/swarmd/supervisord.conf")
@@ -131,9 +134,13 @@ def _escape_quoted(name: str, text: str) -> str:
     return _escape(text)
 
 
+class HungError(SwarmError):
+    """supervisord is running, but does not respond."""
+
+
 @dataclass(frozen=True, slots=True)
 class Supervisord:
-    """A blocking XML-RPC client. Calls raise UnavailableError if supervisord is unreachable."""
+    """A blocking XML-RPC client. Calls raise HungError, or UnavailableError if it is absent."""
 
     socket_path: Path
     name: str = PROGRAM
@@ -160,15 +167,17 @@ class Supervisord:
         except (UnavailableError, xmlrpc.client.Fault):
             return 0
 
-    def call(self, method: str, *arguments: Any) -> Any:
+    def call(self, method: str, *arguments: Any, seconds: float | None = _CALL_SECONDS) -> Any:
         """Call an XML-RPC method. An error in the method raises xmlrpc.client.Fault."""
-        transport = SupervisorTransport(None, None, f"unix://{self.socket_path}")
+        transport = UnixTransport(str(self.socket_path), seconds)
         proxy = xmlrpc.client.ServerProxy("http://127.0.0.1", transport=transport)
         call: Any = proxy
         for name in method.split("."):
             call = getattr(call, name)
         try:
             return call(*arguments)
+        except (TimeoutError, BlockingIOError) as error:
+            raise HungError("supervisord does not respond: see `swarmd status`") from error
         except (OSError, HTTPException, xmlrpc.client.ProtocolError, ValueError) as error:
             message = f"cannot reach supervisord at {self.socket_path}: {error}"
             raise UnavailableError(message) from error
@@ -221,11 +230,18 @@ class Supervisord:
             return {}
         return {program["id"]: program for program in programs}
 
+    def stuck(self) -> list[str]:
+        """Describe the processes of tasks that remain after SIGKILL."""
+        try:
+            return list(json.loads(self.call("swarmd.getChanges", "", 0, "")).get("stuck", ()))
+        except (UnavailableError, xmlrpc.client.Fault):
+            return []
+
     def unwritten_log(self, path: Path) -> str:
         """Return the end of the output that could not be written to a log, if that is known."""
         try:
             return str(json.loads(self.call("swarmd.getUnwrittenLog", str(path))))
-        except (UnavailableError, xmlrpc.client.Fault):
+        except (SwarmError, xmlrpc.client.Fault):
             return ""
 
     def conf(self) -> Path | None:
@@ -282,15 +298,19 @@ def launch(state_dir: StateDir) -> Supervisord:
     conf = supervisord_files.choose_conf(state_dir.root, conf_path(state_dir))
     supervisord = Supervisord(supervisord_socket(state_dir.root))
     command = python_command("supervisor.supervisord", "-c", str(conf))
-    result = subprocess.run(  # noqa: S603 - a fixed program
-        command,
-        cwd="/",
-        env=without_options() | supervisord_files.temporary_variables(),
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    try:
+        result = subprocess.run(  # noqa: S603 - a fixed program
+            command,
+            cwd="/",
+            env=without_options() | supervisord_files.temporary_variables(),
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=_LAUNCH_SECONDS,
+            check=False,
+        )
+    except subprocess.TimeoutExpired as error:
+        raise UnavailableError(f"supervisord did not start in {_LAUNCH_SECONDS:g} s") from error
     if result.returncode and supervisord.is_responding():
         return supervisord  # a concurrent `swarmd start` launched it first
     deadline = time.monotonic() + _BOOT_SECONDS

@@ -126,14 +126,19 @@ def stop(configuration: Path) -> None:
 
     A node that runs elsewhere stays up, and replaces the tasks that end with the unit.
     """
-    if not (pid := int(os.environ.get("MAINPID") or 0)):
-        return  # supervisord crashed, or exited after `swarmd stop`: containers keep running
+    pid, deadline = int(os.environ.get("MAINPID") or 0), time.monotonic() + NO_TIMEOUT
+    if not pid and os.environ.get("EXIT_CODE") not in ("killed", "dumped"):
+        return  # supervisord has exited after `swarmd stop`: containers keep running
     with lifecycle.report_errors():
         config = UnitConfig.read(configuration)
         state_dir, supervisord = config.state_dir, sv.Supervisord(config.socket)
+        if not pid:  # After its crash, systemd would send the remaining processes only SIGKILL.
+            lifecycle.end_processes(config.socket, deadline)
+            return
+        lifecycle.end_hung_supervisord(state_dir, deadline)
         if _has_node(config, pid) or is_host_stopping():
             with _extending_timeout(supervisord):
-                lifecycle.shut_down(state_dir, time.monotonic() + NO_TIMEOUT)
+                lifecycle.shut_down(state_dir, deadline)
             return
         if private := supervisords.find_pid(state_dir.supervisor):
             with contextlib.suppress(OSError, KeyError):  # without cgroup v2
@@ -265,8 +270,9 @@ def _extending_timeout(supervisord: sv.Supervisord) -> Iterator[None]:
 
     def extend() -> None:
         while not finished.wait(EXTEND_INTERVAL_SECONDS):
-            if supervisord.is_responding():
-                extend_timeout()
+            with contextlib.suppress(sv.HungError):
+                if supervisord.is_responding():
+                    extend_timeout()
 
     threading.Thread(target=extend, daemon=True).start()
     try:

@@ -9,7 +9,6 @@ import contextlib
 import os
 import re
 import time
-from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass, field
 from functools import cached_property
@@ -18,7 +17,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.system.processes import cgroup_files, oom_kills, proc_stat
+from swarmd.system.processes import cgroup_files, oom_kills, proc_stat, task_processes
 from swarmd.system.processes.cgroup_files import V2
 from swarmd.system.sandbox import private_tmpfs
 
@@ -75,7 +74,6 @@ def read_tasks(local_tasks: Iterable[tuple[api.Task, api.TaskStatus]]) -> dict[s
 @dataclass(frozen=True, slots=True)
 class _Process:
     pid: int
-    parent: int
     cpu_ticks: int
     """Includes the children that the process has waited for."""
     start_ticks: int
@@ -88,28 +86,23 @@ class UsageReader:
     def __init__(self, proc: Path = Path("/proc")) -> None:
         self._proc = proc
 
-    def read(
-        self, pid: int, owner: str, *, require_cgroup: bool = False, alone: bool = False
-    ) -> Usage | None:
+    def read(self, pid: int, owner: str, *, require_cgroup: bool = False) -> Usage | None:
         """Return the usage of a task, or None if its main process does not exist.
 
         `owner` is the task or container ID in the name of the task's cgroups. `require_cgroup`
         guards against a PID from another PID namespace, which belongs to an unrelated process here.
-        `alone` leaves out the descendants of a process that has no owner.
+        A process without an owner is measured alone.
         """
         try:
             main = self._process(pid)
             cgroups = self._cgroups(pid, owner) if owner else {}
             if require_cgroup and not cgroups:
                 return None
-            pids = (
-                _members(next(iter(cgroups.values())))
-                if cgroups
-                else [pid]
-                if alone
-                else self._tree(pid)
-            )
-            cpu, memory = _cgroup_cpu(cgroups), _cgroup_memory(cgroups)
+            inside = cgroup_files.members(next(iter(cgroups.values()))) if cgroups else []
+            pids = inside if require_cgroup else _find(owner, pid, cgroups) if owner else [pid]
+            # The counters miss a process that has left the cgroup, as `su` does.
+            counted = cgroups if set(pids) <= set(inside) else {}
+            cpu, memory = _cgroup_cpu(counted), _cgroup_memory(counted)
         except OSError:  # The task has exited.
             return None
         if cpu is None or memory is None:
@@ -133,16 +126,17 @@ class UsageReader:
         """Return the visible processes of a task. Raise OSError if it has exited."""
         is_process, pid = tasks.is_host_process(task), task.status.container.pid
         owner = task.id if is_process else task.status.container.container_id
-        if owner and (cgroups := self._cgroups(pid, owner)):
-            return _members(next(iter(cgroups.values())))
-        return self._tree(pid) if is_process else []
+        cgroups = self._cgroups(pid, owner) if owner else {}
+        if is_process:
+            return _find(owner, pid, cgroups)
+        return cgroup_files.members(next(iter(cgroups.values()))) if cgroups else []
 
     def _process(self, pid: int) -> _Process:
         values = proc_stat.read(pid, self._proc)
         if values[0] == b"X":
             raise ProcessLookupError(pid)
         cpu_ticks = sum(map(int, values[11:15]))
-        return _Process(pid, int(values[1]), cpu_ticks, int(values[19]), int(values[21]))
+        return _Process(pid, cpu_ticks, int(values[19]), int(values[21]))
 
     def _processes(self, pids: list[int]) -> list[_Process]:
         processes = []
@@ -194,26 +188,9 @@ class UsageReader:
     def _mounts(self) -> dict[str, tuple[str, Path]]:
         return cgroup_files.mounts(self._proc)
 
-    def _tree(self, pid: int) -> list[int]:
-        pids = [pid]
-        for parent in pids:
-            pids += self._children.pop(parent, ())
-        return pids
 
-    @cached_property
-    def _children(self) -> dict[int, list[int]]:
-        children = defaultdict(list)
-        pids = [int(entry.name) for entry in self._proc.iterdir() if entry.name.isdigit()]
-        for process in self._processes(pids):
-            children[process.parent].append(process.pid)
-        return children
-
-
-def _members(cgroup: Path) -> list[int]:
-    pids: list[int] = []
-    for directory, _, _ in os.walk(cgroup):
-        pids += map(int, Path(directory, "cgroup.procs").read_bytes().split())
-    return pids
+def _find(task_id: str, pid: int, cgroups: dict[str, Path]) -> list[int]:
+    return task_processes.find(task_id, pid, next(iter(cgroups.values()), None))
 
 
 def _cgroup_cpu(cgroups: dict[str, Path]) -> float | None:

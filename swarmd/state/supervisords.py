@@ -50,6 +50,17 @@ def is_own(state_dir: StateDir, url: str) -> bool:
     return any(is_same(url, f"{UNIX}{path}") for path in own_sockets(state_dir))
 
 
+def describe_hang(state_dir: StateDir, url: str) -> str:
+    """Name a supervisord that does not respond, and the command that replaces it."""
+    effect = "does not respond, so crashed programs are not restarted"
+    if not is_own(state_dir, url):
+        return f"your supervisord at {url.removeprefix(UNIX)} {effect}: restart it"
+    return (
+        f"supervisord {effect}. To replace it, which restarts all programs, run"
+        " `swarmd stop --tasks` and then `swarmd start`"
+    )
+
+
 def is_same(url: str, other: str) -> bool:
     """Return whether two URLs differ at most by symbolic links."""
     return os.path.realpath(url.removeprefix(UNIX)) == os.path.realpath(other.removeprefix(UNIX))

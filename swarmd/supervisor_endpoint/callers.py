@@ -5,10 +5,10 @@ This reads other users' entries in /proc, so it needs the node's rights.
 
 import contextlib
 import os
-import re
 import socket
+import time
 import xmlrpc.client
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from http import HTTPStatus
 from pathlib import Path
 from typing import Final
@@ -20,21 +20,25 @@ from swarmd.errors import FailedPreconditionError
 from swarmd.rpc.sockets import is_local_address, peer_pid
 from swarmd.rpc.unix_http import UnixConnection
 from swarmd.system.processes import proc_stat
+from swarmd.system.processes.task_marks import Mark, read_with_variables
+from swarmd.system.processes.task_processes import TaskProcesses
 from swarmd.system.service_managers.endpoint_variables import PLUGIN_VARIABLE
 
 _SHELLS: Final = ("sh", "ash", "dash", "bash", "ksh", "zsh", "busybox")
 _LAUNCHERS: Final = (*_SHELLS, "sudo", "doas", "su", "runuser", "flock", "timeout", "xargs")
-_TASK_ID: Final = re.compile(r"/([^/\n\0]+)\n|SWARMD_TASK_ID=([^\0]+)\0")
-"""The last name in a cgroup's path, or the value of the variable."""
 _FORKED_WITHOUT_EXEC: Final = 0x40  # PF_FORKNOEXEC
 
 
 def find(connection: socket.socket, tasks: Sequence[api.Task]) -> dict[str, list[int]]:
     """Return the PIDs of the client's command by task ID, if one of the tasks has started it."""
     lineage = list(_lineage(_client_pid(connection)))[::-1]
-    main_pids = {task.id: task.status.container.pid for task in tasks if task.id}
+    owners, now = dict[int, str](), time.monotonic()
+    for task in tasks if lineage else ():
+        processes = TaskProcesses(Mark.of(task.id), read_mark=read_with_variables)
+        processes.add(task.status.container.pid)
+        owners |= dict.fromkeys(processes.find(since=now), task.id)
     for index, process in enumerate(lineage):
-        if task_id := _task_of(process.pid, main_pids):
+        if task_id := owners.get(process.pid):
             command = _without_program(lineage[index:])
             return {task_id: _with_pipeline(command)} if command else {}
     return {}
@@ -69,20 +73,6 @@ def _lineage(pid: int) -> Iterator[psutil.Process]:
         while pid not in (0, os.getppid()):
             yield (process := psutil.Process(pid))
             pid = process.ppid()
-
-
-def _task_of(pid: int, main_pids: Mapping[str, int]) -> str:
-    """Return the ID of the task that a process belongs to, or "".
-
-    Any one sign is enough: a node may lack cgroups, and a process can change the others.
-    """
-    session, marks = None, b""
-    with contextlib.suppress(OSError):
-        session = os.getsid(pid) or None
-        marks += Path(f"/proc/{pid}/cgroup").read_bytes()
-        marks += Path(f"/proc/{pid}/environ").read_bytes()
-    named = {match[1] or match[2] for match in _TASK_ID.finditer(os.fsdecode(marks))}
-    return next((key for key, main in main_pids.items() if main == session or key in named), "")
 
 
 def _without_program(lineage: list[psutil.Process]) -> list[int]:

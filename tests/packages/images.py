@@ -13,7 +13,7 @@ _SERVERS = "etcd-server redis-server docker.io docker-cli dnsmasq-base ufw firew
 _EXAMPLES = (
     "gunicorn python3-flask python3-rq postgresql alembic python3-psycopg2 restic"
     " restic-rest-server openssh-server docker-buildx docker-registry python3-pip logrotate"
-    " mariadb-server php-mysql git"
+    " mariadb-server php-mysql git python3-setproctitle"
 )
 MIGRATED_PROGRAMS = (
     "supervisor cron gunicorn celery python3-rq redis-server default-jre-headless php-fpm"

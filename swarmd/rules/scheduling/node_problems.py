@@ -29,6 +29,8 @@ class ProblemKind(StrEnum):
     """supervisord is unreachable or cannot fork or open files, or the agent keeps crashing."""
     CONTAINERS = "containers"
     """Docker Engine is unreachable."""
+    STUCK = "stuck"
+    """A process of a task remains after SIGKILL."""
     NETWORK = "network"
     """Overlay networks, isolation rules, load balancing or DNS cannot be set up."""
     TASKS = "tasks"

@@ -1,5 +1,6 @@
 """Locate the cgroups (v1 and v2) of a process, and read their counters. Functions raise OSError."""
 
+import contextlib
 import os
 from pathlib import Path
 from typing import Final
@@ -29,6 +30,15 @@ def of_process(pid: int | str, proc: Path) -> dict[str, str]:
         if path:
             paths |= dict.fromkeys(controllers.split(","), path)
     return paths
+
+
+def members(cgroup: Path) -> list[int]:
+    """Return the PIDs in a cgroup and its nested ones. A removed cgroup has none."""
+    pids: list[int] = []
+    for directory, _, _ in os.walk(cgroup):
+        with contextlib.suppress(OSError):
+            pids += map(int, Path(directory, "cgroup.procs").read_bytes().split())
+    return [pid for pid in pids if pid]  # 0 stands for a process of another PID namespace.
 
 
 def counters(path: Path) -> dict[str, int]:

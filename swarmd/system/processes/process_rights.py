@@ -11,6 +11,7 @@ from typing import Final
 
 from swarmd.system.libc import LIBC, check
 
+RLIMIT_LOCKS: Final = 10  # Python has no name for it.
 _PR_SET_KEEPCAPS: Final = 8
 _PR_CAPBSET_READ: Final = 23
 _PR_CAPBSET_DROP: Final = 24
@@ -40,7 +41,11 @@ def set_limits(rlimits: Iterable[tuple[int, int, int]]) -> None:
         try:
             resource.setrlimit(number, (soft, hard))
         except (OSError, ValueError) as error:
-            message = f"cannot set ulimit {_ULIMITS[number]} to {soft}:{hard}: {error}"
+            message = (
+                "swarmd's hard limit of file locks (ulimit -x, LimitLOCKS) must be unlimited"
+                if number == RLIMIT_LOCKS
+                else f"cannot set ulimit {_ULIMITS[number]} to {soft}:{hard}: {error}"
+            )
             raise ChildError(message) from error
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from swarmd.system.processes.cgroup_files import members
 from tests.support.faults import disks
 from tests.support.host import cgroups
 from tests.support.network import networks
@@ -17,7 +18,6 @@ from tests.support.network.http_traffic import traffic
 from tests.support.nodes.cluster import wait
 from tests.support.nodes.sandbox import ctl, visible_directory
 from tests.support.paths import ROOT
-from workers.agent.executors.supervisor.cgroup import members_of
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(1500)]
 
@@ -92,5 +92,5 @@ def test_deployments_beside_a_full_tmp_fail_no_request(shop):
                 node.deploy(shop, version)
             ctl(node, "stack", "rollback", "shop")
         assert DEPLOYMENTS + 1 == len(responses), responses
-        assert set(node.running().values()) <= set(members_of(memory))
+        assert set(node.running().values()) <= set(members(memory))
         assert "oom_kill 0" in (memory / "memory.oom_control").read_text()

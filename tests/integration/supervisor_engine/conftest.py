@@ -1,7 +1,8 @@
 """Fixtures that give each test its own supervisord."""
 
+import os
 import sys
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,35 @@ from swarmd.system.versions import OLDEST_PLUGIN
 from tests.support.servers.host_engine import HostEngine, host_engine, state_directory
 from tests.support.versions.releases import RELEASES, check_out
 from workers.agent.executors.supervisor import private_supervisord
+
+_INJECTOR = """
+import os, pkgutil
+
+owner, name = pkgutil.resolve_name({owner!r}), {name!r}
+original = getattr(owner, name)
+
+def fail(*args, **kwargs):
+    if os.path.exists({marker!r}):
+        raise {error}
+    return original(*args, **kwargs)
+
+setattr(owner, name, fail)
+"""
+
+
+@pytest.fixture
+def inject(tmp_path: Path, monkeypatch) -> Callable[..., Path]:
+    """Provide a function that makes a call in a new supervisord fail while a file exists."""
+
+    def install(target: str, error: str = "RuntimeError('injected')") -> Path:
+        owner, _, name = target.rpartition(".")
+        marker = tmp_path / "failing"
+        code = _INJECTOR.format(owner=owner, name=name, marker=str(marker), error=error)
+        (tmp_path / "sitecustomize.py").write_text(code)
+        monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
+        return marker
+
+    return install
 
 
 @pytest.fixture

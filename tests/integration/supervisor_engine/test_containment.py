@@ -7,7 +7,6 @@ import signal
 import sys
 import tempfile
 import uuid
-from collections.abc import Callable
 from pathlib import Path
 
 import psutil
@@ -33,35 +32,7 @@ from workers.agent.executors.errors import ExecutorError
 pytestmark = pytest.mark.timeout(120)
 requires_root = pytest.mark.skipif(os.geteuid() != 0, reason="requires root")
 
-_INJECTOR = """
-import os, pkgutil
-
-owner, name = pkgutil.resolve_name({owner!r}), {name!r}
-original = getattr(owner, name)
-
-def fail(*args, **kwargs):
-    if os.path.exists({marker!r}):
-        raise {error}
-    return original(*args, **kwargs)
-
-setattr(owner, name, fail)
-"""
 _PLUGIN = "workers.agent.executors.supervisor.plugin"
-
-
-@pytest.fixture
-def inject(tmp_path: Path, monkeypatch) -> Callable[..., Path]:
-    """Provide a function that makes a call in a new supervisord fail while a file exists."""
-
-    def install(target: str, error: str = "RuntimeError('injected')") -> Path:
-        owner, _, name = target.rpartition(".")
-        marker = tmp_path / "failing"
-        code = _INJECTOR.format(owner=owner, name=name, marker=str(marker), error=error)
-        (tmp_path / "sitecustomize.py").write_text(code)
-        monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
-        return marker
-
-    return install
 
 
 def supervisord_log(engine: HostEngine) -> str:
@@ -74,7 +45,7 @@ def supervisord_log(engine: HostEngine) -> str:
         "supervisor.process:Subprocess.spawn",
         f"{_PLUGIN}.task:TaskProcess._check_ready",
         "supervisor.process:Subprocess.finish",
-        f"{_PLUGIN}.descendants:Descendants._kill_members",
+        "swarmd.system.processes.task_processes:TaskProcesses.kill",
         f"{_PLUGIN}.runtime_directories:RuntimeDirectories.release",
     ],
 )

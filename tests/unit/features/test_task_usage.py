@@ -1,12 +1,16 @@
 """Tests for reading task usage from /proc and from both cgroup versions."""
 
 import os
+import subprocess
 from pathlib import Path
+from subprocess import PIPE
 
+import psutil
 import pytest
 
 from swarmd.features.task_usage import UsageReader
 from swarmd.system.processes.host_memory import available_bytes
+from tests.support.nodes.cluster import wait
 
 TICKS, PAGE = os.sysconf("SC_CLK_TCK"), os.sysconf("SC_PAGE_SIZE")
 
@@ -68,9 +72,12 @@ def test_cgroup_v1_below_a_mounted_subtree(tmp_path, reader):
 
 
 def test_without_cgroups_descendants_are_summed_and_shared_pages_count_once(tmp_path, reader):
-    write(tmp_path, process(7, 1) | process(8, 7) | process(9, 8) | process(10, 1))
-    assert values(reader.read(7, "abc")) == (6, 120 << 10, 120 << 10, 3)
-    assert values(reader.read(10, "def")) == (2, 100 * PAGE, 100 * PAGE, 1)
+    with subprocess.Popen(["sh", "-c", "cat; :"], stdin=PIPE, start_new_session=True) as shell:
+        wait(psutil.Process(shell.pid).children, "the child")
+        child = psutil.Process(shell.pid).children()[0].pid
+        write(tmp_path, process(shell.pid, 1) | process(child, shell.pid))
+        assert values(reader.read(shell.pid, "abc")) == (4, 80 << 10, 80 << 10, 2)
+        assert values(reader.read(child, "def")) == (2, 100 * PAGE, 100 * PAGE, 1)
 
 
 def test_exited_or_unrelated_process_has_no_usage(tmp_path, reader):

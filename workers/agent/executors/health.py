@@ -8,6 +8,7 @@ task is also probed between its scheduled checks, and those probes can only make
 import enum
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Final
 
 from swarmd import api
@@ -34,11 +35,11 @@ class Processes:
     pid: int
     """The main process, or 0 if this node cannot see it."""
     started_at: float = 0.0
-    cgroup: str = ""
+    cgroup: Path | None = None
     port: int = 0
     """The port that the node allocated for a host process."""
-    markers: tuple[str, str] | None = None
-    """The supervisord instance and task ID in the environment of a host process."""
+    task_id: str = ""
+    """The task of a host process."""
     container_id: str = ""
     has_own_network: bool = False
     address: str = ""

@@ -23,7 +23,8 @@ from typing import Any, Final
 from urllib.parse import quote, urlsplit
 
 from swarmd.rpc.unix_http import UnixConnection
-from workers.agent.executors.supervisor.leftovers import TASK_VARIABLE
+from swarmd.system.processes.task_marks import Mark, read_with_variables
+from swarmd.system.processes.task_processes import TaskProcesses
 from workers.agent.leases import lease_file
 from workers.agent.leases.lease_file import Terms
 
@@ -71,10 +72,12 @@ class GuardedTask:
     def _kill(self) -> bool:
         """Kill the task and prevent a late start. Return whether the engine has confirmed that."""
         if self._cgroup_name:
-            _kill_matching("cgroup", self._cgroup_name.encode())
+            _kill_cgroup(self._cgroup_name.encode())
         if not self._terms.container:
             is_confirmed = self._call_supervisord("swarmd.killTasks")
-            _kill_matching("environ", f"{TASK_VARIABLE}={self._terms.task_id}\0".encode())
+            processes = TaskProcesses(Mark.of(self._terms.task_id), read_mark=read_with_variables)
+            with contextlib.suppress(OSError):
+                processes.kill(processes.find())
             return is_confirmed
         self._request("POST", f"{self._container_url}/kill")
         state = self._inspect_container()
@@ -116,12 +119,12 @@ class GuardedTask:
             return 0, b""
 
 
-def _kill_matching(file_name: str, marker: bytes) -> None:
-    """Kill every process whose file in /proc contains the marker."""
+def _kill_cgroup(name: bytes) -> None:
+    """Kill every process whose cgroup has the name in its path."""
     for process in Path("/proc").iterdir():
         if process.name.isdecimal() and int(process.name) != os.getpid():
             with contextlib.suppress(OSError):
-                if marker in (process / file_name).read_bytes():
+                if name in (process / "cgroup").read_bytes():
                     os.kill(int(process.name), signal.SIGKILL)
 
 

@@ -24,6 +24,8 @@ from swarmd.rules.replicas._proof import has_worked
 from swarmd.rules.replicas.slots import Facts
 from swarmd.rules.replicas.state import WORKING, State
 from swarmd.rules.replicas.summary import Summary
+from swarmd.rules.scheduling import node_problems
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.store import ReadTx, by
 from workers.manager.common import slots
 from workers.manager.common.facts import facts_of
@@ -33,6 +35,7 @@ from workers.manager.deployments import build_tasks, changes, replicas, steps, s
 from workers.manager.orchestrators import manual_starts, start_order
 
 _MAX_HOSTS: Final = 5
+_OBSTACLES: Final = (ProblemKind.PROCESSES, ProblemKind.STUCK)  # to a stop
 
 
 @dataclass(frozen=True, slots=True)
@@ -428,9 +431,11 @@ def _evaluate_exits(
 ) -> Status:
     """Wait until none of the tasks runs on a node that can be reached."""
     remaining = [task for task in current if task.status.state <= api.TaskState.RUNNING]
-    if count := sum(start_order.may_be_running(tx, task) for task in remaining):
-        return Status(service, Progress(Verdict.WAITING, 0, count, goal="stopped"))
     node_ids = {task.node_id for task in remaining if tasks.is_assigned(task)}
+    if count := sum(start_order.may_be_running(tx, task) for task in remaining):
+        problems = map(node_problems.of, filter(None, map(tx.nodes.get, sorted(node_ids))))
+        reasons = tuple(text for of in problems for kind, text in of.items() if kind in _OBSTACLES)
+        return Status(service, Progress(Verdict.WAITING, 0, count, reasons=reasons, goal="stopped"))
     if hosts := sorted({hostname_of(tx, node_id) for node_id in node_ids}):
         name = service.spec.annotations.name
         warning = f"{', '.join(hosts)} cannot be reached; {name} may still be running there"

@@ -27,6 +27,7 @@ from swarmd.common.concurrency import time_limit
 from swarmd.errors import InvalidArgumentError, UnavailableError
 from swarmd.features.docker_json.field_codecs import ZERO_TIME, format_time
 from swarmd.features.docker_json.tables import JsonObject
+from swarmd.features.task_usage import UsageReader
 from swarmd.rpc.node_calls import call_node, decode
 from swarmd.rules import defaults
 from swarmd.rules.runtime import host_tasks
@@ -266,14 +267,15 @@ async def top(call: Call, task: api.Task) -> Response:
     if (arguments := call.request.query.get("ps_args") or "-ef") != "-ef":
         raise HttpError(400, f"unsupported ps options {arguments!r}: host tasks support only -ef")
     try:
-        rows = list(_process_rows(main_process(task)))
-    except psutil.NoSuchProcess as error:
+        main_process(task)
+        rows = list(_process_rows(UsageReader().list_pids(task)))
+    except (psutil.NoSuchProcess, OSError) as error:
         raise HttpError(409, f"container {task.id} is not running") from error
     return json_response({"Titles": _TITLES, "Processes": rows})
 
 
-def _process_rows(main: psutil.Process) -> Iterator[list[str]]:
-    for process in (main, *main.children(recursive=True)):
+def _process_rows(pids: list[int]) -> Iterator[list[str]]:
+    for process in map(psutil.Process, pids):
         cpu_seconds = sum(process.cpu_times()[:2])
         yield [
             process.username(),

@@ -14,8 +14,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from swarmd.system.processes import task_marks
 from tests.support.objects import builders
-from workers.agent.executors.supervisor.leftovers import TASK_VARIABLE
 from workers.agent.leases import guard, lease_file
 
 
@@ -97,7 +97,8 @@ def start_process():
     started = []
 
     def start(task_id):
-        started.append(subprocess.Popen(["/bin/sleep", "60"], env={TASK_VARIABLE: task_id}))
+        started.append(subprocess.Popen(["/bin/sleep", "60"], start_new_session=True))
+        task_marks.write(started[-1].pid, task_marks.Mark.of(task_id, "one"))
         return started[-1]
 
     yield start

@@ -1,7 +1,7 @@
 """Per-task cgroups (v1 and v2), which enforce limits and track all descendant processes.
 
-Each task gets `swarmd/<instance>/<task id>` in one tracking hierarchy, so that no child process can
-escape being killed, and in any other hierarchy that its limits require. On v2 these are the same
+Each task gets `swarmd/<instance>/<task id>` in one tracking hierarchy, which contains its child
+processes, and in any other hierarchy that its limits require. On v2 these are the same
 hierarchy; hybrid hosts use both versions.
 
 Under a systemd unit with `Delegate=yes`, v2 cgroups are created inside the unit's cgroup, so its
@@ -18,10 +18,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from swarmd.system.processes import cgroup_files
 from workers.agent.executors.supervisor.messages import Limits
 
 V2: Final = 2
 CONTROLLERS: Final = ("cpu", "memory", "pids")
+_OWN_UNIT: Final = "swarmd.service"  # It has Delegate=yes, as a system unit and as a user unit.
 _SUPERVISORD_CGROUP: Final = "supervisord"  # Holds a unit's processes other than tasks.
 _PERIOD: Final = 100_000  # µs
 _MIN_QUOTA: Final = 1_000  # µs, the kernel's minimum
@@ -77,6 +79,8 @@ def find_delegated(root: Path, own: str) -> Path | None:
 
 
 def _is_delegated(path: Path) -> bool:
+    if path.name == _OWN_UNIT:  # A user's systemd does not always set the attribute.
+        return True
     for name in ("user.delegate", "trusted.delegate"):  # The latter is older and requires root.
         with contextlib.suppress(OSError):
             return os.getxattr(path, name) == b"1"
@@ -92,20 +96,15 @@ def _move_processes_to_leaf(unit: Path) -> None:
             (leaf / "cgroup.procs").write_text(pid)
 
 
-def members_of(cgroup: Path) -> list[int]:
-    """Return the PIDs in a cgroup, including nested cgroups that the task created."""
-    pids: list[int] = []
-    for directory, _, _ in os.walk(cgroup):
-        with contextlib.suppress(OSError):  # The cgroup was removed, so it has no members.
-            pids += map(int, Path(directory, "cgroup.procs").read_text().split())
-    return pids
-
-
 @dataclass(slots=True)
 class TaskCgroup:
     """The cgroups of one task. The first one tracks its processes."""
 
     hierarchies: list[tuple[int, Path]]
+
+    @property
+    def path(self) -> Path:
+        return self.hierarchies[0][1]
 
     def join_files(self) -> list[str]:
         """Return the files to which a process writes 0 to join the cgroups."""
@@ -120,18 +119,9 @@ class TaskCgroup:
                 return
         with contextlib.suppress(OSError):  # Prevent processes from escaping by forking.
             _write(path / "pids.max", "0", optional=True)
-        for pid in self.members():
+        for pid in cgroup_files.members(path):
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.kill(pid, signal.SIGKILL)
-
-    def members(self) -> list[int]:
-        return members_of(self.hierarchies[0][1])
-
-    def is_empty(self) -> bool:
-        version, path = self.hierarchies[0]
-        if version == 1:
-            return not self.members()
-        return _read_counter(path / "cgroup.events", "populated") == 0
 
     def out_of_memory(self) -> str:
         """Return the cause of an OOM kill, or an empty string if there was none.

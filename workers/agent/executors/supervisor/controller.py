@@ -36,7 +36,6 @@ from workers.agent.executors.path_calls import HungPathError
 from workers.agent.executors.supervisor import main_process, output, program, survivors
 from workers.agent.executors.supervisor.checks import Checks
 from workers.agent.executors.supervisor.credentials import TaskCredentials
-from workers.agent.executors.supervisor.leftovers import instance_id
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.messages import RESTARTED, ProgramStatus
 from workers.agent.executors.supervisor.planner import Plan, Planner
@@ -145,14 +144,12 @@ class SupervisorController:
 
     async def processes(self) -> health.Processes:
         status = await self._require_status()
-        cgroup = status.cgroups[0].rpartition("/")[0] if status.cgroups else ""
-        markers = instance_id(self._link.url), self._task.id
         return health.Processes(
             status.pid,
             status.started_at,
-            cgroup,
+            main_process.cgroup_of(status),
             self._network.port,
-            markers,
+            self._task.id,
             has_own_network=self._network.is_private,
         )
 
@@ -327,7 +324,7 @@ class SupervisorController:
             status = await self._wait_briefly(lambda s: s.ended)
             if killed := await asyncio.to_thread(survivors.kill_listeners, status.survivors):
                 status = await self._wait_briefly(lambda s: killed.isdisjoint(s.survivors))
-            if status.survivors and survivors.may_overlap(self._task):
+            if status.survivors and survivors.may_overlap(self._task, status.survivors):
                 return status
         return status if status.ended else await self._wait_exited()
 

@@ -15,7 +15,7 @@ from swarmd.common.clock import Clock
 from swarmd.common.concurrency import time_limit
 from swarmd.common.logs import fields, get_logger
 from swarmd.config import NodeConfig
-from swarmd.rules.scheduling.node_problems import PENDING_RESTART, ProblemKind
+from swarmd.rules.scheduling.node_problems import PENDING_RESTART
 from swarmd.state import supervisords
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.dynamic_ports import DynamicPorts
@@ -80,13 +80,13 @@ class SupervisorExecutor:
         self._known: set[str] = set()  # Only needed until the orphans have been listed.
         self._has_swept = False
         self._may_sweep = asyncio.Event()
-        on_problem = partial(self._problems.set, ProblemKind.PROCESSES)
         self._link = Link(
             self._connect,
             _notify_path(self._dirs),
             clock,
             rng,
-            on_problem=on_problem,
+            problems=self._problems,
+            describe_hang=self._describe_hang,
             notifications=host.notifications,
         )
         self._locks = DirectoryLocks(self._link)
@@ -257,6 +257,10 @@ class SupervisorExecutor:
 
     def _expand(self, task: api.Task, port: int) -> api.ContainerSpec:
         return expand_spec(task, self._node, port)
+
+    def _describe_hang(self) -> str:
+        disk = self._dirs.disk
+        return supervisords.describe_hang(disk, self._url or supervisords.urls(disk)[0])
 
     async def _connect(self) -> SupervisorClient:
         self._url = await self._host.select_supervisord(

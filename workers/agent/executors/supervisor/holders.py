@@ -18,7 +18,6 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from swarmd import api
-from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
 from swarmd.state import supervisords
 from swarmd.state.state_dir import StateDir
@@ -27,7 +26,6 @@ from swarmd.state.task_file import read_tasks
 from workers.agent.common.stop_order import stop_dependents_first
 from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
 from workers.agent.executors.supervisor import leftovers, program
-from workers.agent.executors.supervisor.cgroup import CgroupTree, parse_mounts
 from workers.agent.executors.supervisor.messages import Changes, ProgramStatus
 from workers.agent.executors.supervisor.rpc import (
     NoPluginError,
@@ -36,7 +34,6 @@ from workers.agent.executors.supervisor.rpc import (
     SupervisorClient,
 )
 
-log = get_logger(__name__)
 _POLL_SECONDS: Final = 0.05
 _RETRY_SECONDS: Final = 0.5
 
@@ -162,7 +159,7 @@ async def _end_processes(state_dir: StateDir, url: str) -> None:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, signal.SIGTERM)
         raise ShuttingDownError(f"supervisord (pid {pid}) has lost its socket, and is stopping")
-    await asyncio.to_thread(_sweep, url)
+    await asyncio.to_thread(leftovers.sweep_after, url)
 
 
 def _find_pid(state_dir: StateDir, url: str) -> int:
@@ -170,14 +167,6 @@ def _find_pid(state_dir: StateDir, url: str) -> int:
         if supervisords.is_same(url, supervisords.own_url(directory)):
             return supervisords.find_pid(directory)
     return 0
-
-
-def _sweep(url: str) -> None:
-    """Kill the children of the tasks. Only their main processes die with supervisord."""
-    instance = leftovers.instance_id(url)
-    tree = CgroupTree(instance, parse_mounts(Path("/proc/mounts").read_text()))
-    if not leftovers.sweep(instance, tree):
-        log.warning("a process of an earlier supervisord cannot be killed", extra=fields(url=url))
 
 
 async def _stop_all(state_dir: StateDir) -> None:

@@ -1,93 +1,72 @@
-"""Clean up the processes that tasks leave behind.
+"""End the processes that the tasks of an earlier run of a supervisord have left behind.
 
-Processes are identified by marker variables in their environment. This is the fallback for hosts
-without usable cgroups, which are more reliable. The module runs inside supervisord and must use
-only the standard library.
+Only the main processes die with supervisord. The module runs inside the next one, and must use only
+the standard library. For a supervisord that has crashed or hangs, it is also a program:
+
+    python -m workers.agent.executors.supervisor.leftovers SERVER_URL
 """
 
-import contextlib
 import hashlib
-import math
 import os
-import signal
+import sys
 import time
-from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from swarmd.system.processes import proc_stat
-from workers.agent.executors.supervisor.cgroup import CgroupTree
+from swarmd.system.processes import process_table
+from swarmd.system.processes.task_marks import Mark, read_with_variables
+from swarmd.system.processes.task_processes import TaskProcesses
+from workers.agent.executors.supervisor.cgroup import CgroupTree, parse_mounts
+from workers.agent.executors.supervisor.plugin.run_steps import KILL_TIMEOUT
 
-TASK_VARIABLE: Final = "SWARMD_TASK_ID"
-INSTANCE_VARIABLE: Final = "SWARMD_SUPERVISOR"
-_SWEEP_TIMEOUT: Final = 2.0
+# The default grace period. A longer one would keep all other programs down too.
+_GRACE_SECONDS: Final = 10.0
+_POLL_SECONDS: Final = 0.02
 
 
 def instance_id(address: str) -> str:
-    """Return the marker value for tasks of the supervisord at this server URL."""
+    """Return the name that distinguishes the tasks of the supervisord at this server URL."""
     return hashlib.sha256(address.encode()).hexdigest()[:12]
 
 
-def find_processes(instance: str) -> Iterator[tuple[int, str]]:
-    """Yield the PID and task ID of every process started by this supervisord's tasks."""
-    marker = f"{INSTANCE_VARIABLE}={instance}".encode()
-    prefix = f"{TASK_VARIABLE}=".encode()
-    for pid in _pids():
-        try:
-            environment = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
-        except OSError:
-            continue  # The process exited or belongs to another user.
-        if marker in environment:
-            ids = [entry[len(prefix) :] for entry in environment if entry.startswith(prefix)]
-            yield pid, ids[0].decode(errors="replace") if ids else ""
-
-
-def _kill_processes(instance: str) -> bool:
-    """Kill the processes of all tasks, and return whether there were any."""
-    found = False
-    for pid, _ in find_processes(instance):
-        found = True
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.kill(pid, signal.SIGKILL)
-    return found
-
-
-def orphans(pids: Iterable[int]) -> set[int]:
-    """Return the PIDs whose parent is not in `pids`."""
-    parents = {pid: _read_stat(pid, proc_stat.PARENT) for pid in pids}
-    return {pid for pid, parent in parents.items() if parent not in parents}
-
-
-def oldest_orphan(pids: Iterable[int]) -> int:
-    """Return the orphan that started first. PIDs wrap around, so it need not be the lowest."""
-    return min(
-        orphans(pids), key=lambda pid: (_read_stat(pid, proc_stat.START_TIME) or math.inf, pid)
-    )
-
-
-def _read_stat(pid: int, index: int) -> int:
-    try:
-        return int(proc_stat.read(pid)[index])
-    except OSError:
-        return 0  # The process has just exited.
-
-
-def sweep(instance: str, tree: CgroupTree) -> bool:
-    """Kill all processes left by an earlier run. Return False if any outlast the timeout."""
-    deadline = time.monotonic() + _SWEEP_TIMEOUT
-    while time.monotonic() < deadline:
-        groups = tree.leftovers()
-        for group in groups:
+def sweep(tree: CgroupTree) -> list[TaskProcesses]:
+    """Stop the processes, and then kill them. Return the tasks that still have some."""
+    groups, tasks = tree.leftovers(), _find_tasks(tree)
+    kill_at = time.monotonic() + _GRACE_SECONDS
+    while tasks and (now := time.monotonic()) < kill_at + KILL_TIMEOUT:
+        found = {task: pids for task in tasks if (pids := task.find(since=now))}
+        for task, pids in found.items():
+            if now < kill_at:
+                task.stop(pids)
+            else:
+                task.kill(pids)
+        for group in groups if now >= kill_at else ():
             group.kill()
-        removed = [group.remove() for group in groups]
-        if not _kill_processes(instance) and all(removed):
-            return True
-        time.sleep(0.01)
-    return False
+        if tasks := list(found):
+            time.sleep(_POLL_SECONDS)
+    for group in groups:
+        group.kill()
+        group.remove()
+    return tasks
 
 
-def _pids() -> Iterator[int]:
-    own_pid = os.getpid()
-    for name in os.listdir("/proc"):  # noqa: PTH208 - Path objects would dominate the cost
-        if name.isdigit() and int(name) != own_pid:
-            yield int(name)
+def sweep_after(url: str) -> None:
+    """End the processes of a supervisord that cannot. The next one reports any rest."""
+    sweep(CgroupTree(instance_id(url), parse_mounts(Path("/proc/mounts").read_text())))
+
+
+def _find_tasks(tree: CgroupTree) -> list[TaskProcesses]:
+    cgroups = {Mark.of(group.path.name, tree.instance): group.path for group in tree.leftovers()}
+    marks = {mark.task: mark for mark in cgroups}
+    paths = {mark.task: path for mark, path in reversed(cgroups.items())}
+    instance = Mark.of("", tree.instance).instance
+    for marked in process_table.scan(time.monotonic(), read_with_variables).marked.values():
+        marks |= {mark.task: mark for mark in marked.values() if mark.instance == instance}
+    return [
+        TaskProcesses(mark, paths.get(task), os.getuid(), read_with_variables)
+        for task, mark in marks.items()
+    ]
+
+
+if __name__ == "__main__":
+    sweep_after(sys.argv[1])

@@ -18,7 +18,9 @@ from swarmd.common.backoff import Backoff
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import sleep_aligned, time_limit
 from swarmd.common.logs import fields, get_logger
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.system import libc
+from workers.agent.common.problems import Problems
 from workers.agent.executors.errors import GoneError, RejectedError, TemporaryError
 from workers.agent.executors.supervisor.messages import (
     Changes,
@@ -29,6 +31,7 @@ from workers.agent.executors.supervisor.messages import (
     ProgramStatus,
 )
 from workers.agent.executors.supervisor.rpc import (
+    HungError,
     OutdatedPluginError,
     SupervisorClient,
     UnreachableError,
@@ -38,6 +41,7 @@ log = get_logger(__name__)
 
 _POLL_SECONDS: Final = 10.0
 _CONNECT_TIMEOUT: Final = 20.0
+_MAX_STUCK_LISTED: Final = 2
 _MIN_RETRY_SECONDS: Final = 0.1
 _MAX_RETRY_SECONDS: Final = 5.0
 _FAILURES_BEFORE_PROBLEM: Final = 4  # A new supervisord needs a moment before it responds.
@@ -96,11 +100,12 @@ class Link:
         clock: Clock,
         rng: Random,
         *,
-        on_problem: Callable[[str], None],
+        problems: Problems,
+        describe_hang: Callable[[], str],
         notifications: Notifications,
     ) -> None:
-        """Initialize the link. `on_problem` receives the reason why no task can start, or ""."""
-        self._on_problem = on_problem
+        self._problems = problems
+        self._describe_hang = describe_hang
         self._notifications = notifications
         self._connect = connect
         self._notify_path = notify_path
@@ -108,7 +113,7 @@ class Link:
         self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
         self._client: SupervisorClient | None = None
         self._connected = asyncio.Event()
-        self._has_answered = asyncio.Event()  # connected, or refused for its plugin
+        self._is_known = asyncio.Event()  # connected, hung, or refused for its plugin
         self._changed = asyncio.Event()
         self._boot = ""
         self._sequence = 0
@@ -131,26 +136,17 @@ class Link:
                     try:
                         await self._run_connection()
                     except TemporaryError as error:
-                        self._connected.clear()
-                        if is_outdated := isinstance(error, OutdatedPluginError):
-                            self._has_answered.set()
-                        else:
-                            self._has_answered.clear()
-                        if is_outdated or self._backoff.failures >= _FAILURES_BEFORE_PROBLEM:
-                            self._on_problem(f"cannot start host processes: {error}")
-                        log.warning(
-                            "supervisord for tasks is unreachable", extra=fields(reason=str(error))
-                        )
+                        self._handle_failure(error)
                     await self._clock.sleep(self._backoff.next())
 
     async def is_available(self) -> bool:
-        """Wait for a connection, unless the plugin is outdated, and return whether there is one.
+        """Wait for a connection, unless none can be expected, and return whether there is one.
 
         A node that waited in vain could count as down, and its programs would start elsewhere too.
         """
         with contextlib.suppress(TimeoutError):
             async with time_limit(_CONNECT_TIMEOUT):
-                await self._has_answered.wait()
+                await self._is_known.wait()
         return self._connected.is_set()
 
     async def wait_connected(self) -> SupervisorClient:
@@ -228,6 +224,19 @@ class Link:
                 return status
             await self._next_change(task_id)
 
+    def _handle_failure(self, error: TemporaryError) -> None:
+        self._connected.clear()
+        if is_lasting := isinstance(error, OutdatedPluginError | HungError):
+            self._is_known.set()
+        else:
+            self._is_known.clear()
+        if isinstance(error, HungError):  # Only once in the log, which supervisord does not read.
+            self._problems.set(ProblemKind.PROCESSES, self._describe_hang())
+            return
+        if is_lasting or self._backoff.failures >= _FAILURES_BEFORE_PROBLEM:
+            self._problems.set(ProblemKind.PROCESSES, f"cannot start host processes: {error}")
+        log.warning("supervisord for tasks is unreachable", extra=fields(reason=str(error)))
+
     async def _run_connection(self) -> None:
         self._client = client = await self._connect()
         try:
@@ -245,12 +254,13 @@ class Link:
                 extra = fields(url=client.url, plugin=self.plugin.version)
                 log.info("connected to supervisord", extra=extra)
             self._connected.set()
-            self._has_answered.set()
+            self._is_known.set()
             self._backoff.reset()
             await self._changed.wait()
 
     def _apply(self, changes: Changes) -> None:
-        self._on_problem(changes.shortage)
+        self._problems.set(ProblemKind.PROCESSES, changes.shortage)
+        self._problems.set(ProblemKind.STUCK, "; ".join(changes.stuck[:_MAX_STUCK_LISTED]))
         self.sockets = changes.sockets
         touched = [status.id for status in changes.programs]
         if changes.whole:

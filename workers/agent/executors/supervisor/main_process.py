@@ -5,14 +5,11 @@ supervisord imports this module, so it must use only the standard library.
 
 import contextlib
 import os
-from collections.abc import Collection
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from swarmd.system.processes import proc_stat
-from workers.agent.executors.supervisor.cgroup import members_of
-from workers.agent.executors.supervisor.leftovers import oldest_orphan
+from swarmd.system.processes import cgroup_files, task_processes
 from workers.agent.executors.supervisor.messages import ProgramStatus
 from workers.agent.executors.supervisor.plugin.child import Child
 
@@ -23,10 +20,8 @@ def exists(pid: int) -> bool:
     return os.path.exists(f"/proc/{pid}")  # noqa: PTH110 - never raises
 
 
-def is_suspended(pid: int) -> bool:
-    with contextlib.suppress(OSError):
-        return proc_stat.read(pid)[proc_stat.STATE] == b"T"
-    return False
+def cgroup_of(status: ProgramStatus) -> Path | None:
+    return Path(status.cgroups[0]).parent if status.cgroups else None
 
 
 def find(status: ProgramStatus, *, sandbox: bool) -> int:
@@ -34,12 +29,24 @@ def find(status: ProgramStatus, *, sandbox: bool) -> int:
 
     An announced PID counts only while it belongs to the task, because root sends signals to it.
     """
-    members = members_of(Path(status.cgroups[0]).parent) if status.cgroups else []
-    if announced := status.announced_pid:
-        for pid in members or _if_in_session(announced, status.pid):
-            if _as_seen_by_task(pid, sandbox=sandbox) == announced:
-                return pid
-    return oldest_orphan(members) if members and not exists(status.pid) else status.pid
+    if not status.announced_pid and exists(status.pid):
+        return status.pid
+    members = task_processes.find(status.id, status.pid, cgroup_of(status))
+    for pid in members:
+        if _as_seen_by_task(pid, sandbox=sandbox) == status.announced_pid:
+            return pid
+    return (
+        task_processes.oldest_orphan(members) if members and not exists(status.pid) else status.pid
+    )
+
+
+def if_trusted(pid: int, status: ProgramStatus) -> int:
+    """Return the PID if a command may use its mounts and directory, or else 0.
+
+    A process outside the cgroup may be another user's, with a copy of the task's mark.
+    """
+    cgroup = cgroup_of(status)
+    return pid if cgroup is None or pid in cgroup_files.members(cgroup) else 0
 
 
 def shell_command(command: str, context: Child, status: ProgramStatus) -> Child:
@@ -51,15 +58,9 @@ def shell_command(command: str, context: Child, status: ProgramStatus) -> Child:
         context,
         settings=replace(task, file=_SHELL, argv=[_SHELL, "-c", command]),
         marks=context.marks | variables,
-        sees_mounts_of=context.sees_mounts_of and (status.pid if exists(status.pid) else pid),
+        sees_mounts_of=context.sees_mounts_of
+        and if_trusted(status.pid if exists(status.pid) else pid, status),
     )
-
-
-def _if_in_session(pid: int, member: int) -> Collection[int]:
-    with contextlib.suppress(OSError):
-        if os.getsid(pid) == os.getsid(member):
-            return (pid,)
-    return ()
 
 
 def _as_seen_by_task(pid: int, *, sandbox: bool) -> int | None:

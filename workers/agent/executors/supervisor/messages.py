@@ -218,6 +218,7 @@ class Changes:
     programs: list[ProgramStatus]
     shortage: str = ""  # why no task can start
     sockets: list[HeldSocket] = field(default_factory=list)  # all of them
+    stuck: list[str] = field(default_factory=list)  # describes the processes that cannot be ended
 
     def to_json(self, **extensions: object) -> str:
         programs = [status.to_dict() for status in self.programs]

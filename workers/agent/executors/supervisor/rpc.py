@@ -14,7 +14,7 @@ from functools import partial
 from itertools import islice
 from typing import Any, Final, NoReturn
 
-from swarmd.rpc.unix_http import UnixConnection
+from swarmd.rpc.unix_http import UnixTransport
 from swarmd.system import versions
 from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
 from workers.agent.executors.supervisor.messages import (
@@ -24,7 +24,7 @@ from workers.agent.executors.supervisor.messages import (
     ProgramSettings,
 )
 
-TIMEOUT: Final = 30.0  # Seconds. A healthy supervisord responds in milliseconds.
+TIMEOUT: Final = 10.0  # Seconds. A healthy supervisord responds in milliseconds.
 _MAX_BATCH_SIZE: Final = 200  # Occupies supervisord's only thread for a few milliseconds.
 _UNKNOWN_METHOD: Final = 1
 _SHUTDOWN_STATE: Final = 6
@@ -36,6 +36,10 @@ class UnreachableError(TemporaryError):
 
 class NotListeningError(UnreachableError):
     """Nothing listens at the address, in contrast to a supervisord that is hung."""
+
+
+class HungError(UnreachableError):
+    """supervisord listens, but does not respond."""
 
 
 class NoPluginError(TemporaryError):
@@ -133,6 +137,8 @@ class SupervisorClient:
             _raise_for_fault(fault, self.url)
         except (OSError, http.client.HTTPException, xmlrpc.client.ProtocolError) as error:
             self._proxy("close")()
+            if isinstance(error, TimeoutError | BlockingIOError):  # or its backlog is full
+                raise HungError(f"supervisord at {self.url} does not respond") from error
             is_absent = isinstance(
                 error, FileNotFoundError | NotADirectoryError | ConnectionRefusedError
             )
@@ -187,20 +193,6 @@ def _raise_for_fault(fault: xmlrpc.client.Fault, url: str) -> NoReturn:
 
 def _proxy(url: str) -> xmlrpc.client.ServerProxy:
     if url.startswith("unix://"):
-        transport = _UnixTransport(url.removeprefix("unix://"))
+        transport = UnixTransport(url.removeprefix("unix://"), TIMEOUT)
         return xmlrpc.client.ServerProxy("http://localhost", transport=transport)
     return xmlrpc.client.ServerProxy(url)
-
-
-class _UnixTransport(xmlrpc.client.Transport):
-    # The equivalent in supervisor.xmlrpc has no timeout, and importing it costs 4 MiB.
-
-    def __init__(self, path: str) -> None:
-        super().__init__()
-        self._path = path
-
-    def make_connection(self, _host: Any) -> http.client.HTTPConnection:
-        cached = self._connection[1]
-        connection = UnixConnection(self._path, TIMEOUT) if cached is None else cached
-        self._connection = "localhost", connection
-        return connection

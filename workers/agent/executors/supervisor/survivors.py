@@ -13,6 +13,7 @@ import psutil
 
 from swarmd import api
 from swarmd.rules.replicas import overlap, traits
+from swarmd.system.processes import task_processes
 from workers.agent.executors.supervisor.isolation import is_isolated
 
 WAIT_SECONDS: Final = 1.0
@@ -20,8 +21,10 @@ WAIT_SECONDS: Final = 1.0
 _FIRST_EPHEMERAL_PORT: Final = 32768
 
 
-def may_overlap(task: api.Task) -> bool:
+def may_overlap(task: api.Task, pids: Iterable[int]) -> bool:
     """Return whether a task can be reported as exited while some of them remain."""
+    if any(map(task_processes.is_protected, pids)):  # Each restart would add a copy.
+        return False
     isolation = traits.Trait.FILTERED if is_isolated(task) else traits.Trait.NONE
     return overlap.allows(overlap.Occasion.CHILDREN, traits.of_task(task).plus(isolation))
 

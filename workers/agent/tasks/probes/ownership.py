@@ -10,9 +10,8 @@ from typing import Final
 import psutil
 
 from swarmd.system.network.proc_sockets import bound_sockets, open_files
+from swarmd.system.processes import task_processes
 from workers.agent.executors.health import Processes
-from workers.agent.executors.supervisor.cgroup import members_of
-from workers.agent.executors.supervisor.leftovers import find_processes
 from workers.agent.executors.supervisor.survivors import is_server_socket
 from workers.agent.tasks.probes.sockets import TcpSocket
 
@@ -133,13 +132,5 @@ def _is_exclusive(pid: int, allocated_port: int) -> bool:
     return False
 
 
-def _list_pids(task: Processes) -> Iterator[int]:
-    if task.cgroup:
-        yield from members_of(Path(task.cgroup))
-        return
-    yield task.pid
-    with contextlib.suppress(psutil.NoSuchProcess):
-        yield from (child.pid for child in psutil.Process(task.pid).children(recursive=True))
-    if task.markers:  # A daemon is no longer a descendant.
-        instance, task_id = task.markers
-        yield from (pid for pid, owner in find_processes(instance) if owner == task_id)
+def _list_pids(task: Processes) -> list[int]:
+    return task_processes.find(task.task_id, task.pid, task.cgroup)

@@ -10,8 +10,8 @@ import subprocess
 import pytest
 
 from swarmd.rules.lifecycle.health_checks import Request
+from swarmd.system.processes import task_marks
 from workers.agent.executors.health import Processes, Result
-from workers.agent.executors.supervisor.leftovers import INSTANCE_VARIABLE, TASK_VARIABLE
 from workers.agent.tasks.probes import Prober
 
 THIS = Processes(os.getpid())
@@ -33,13 +33,12 @@ async def serving(response, listener=None):
 
 
 @contextlib.contextmanager
-def other_process(*sockets, **env):
+def other_process(*sockets):
     descriptors = [item.fileno() for item in sockets]
     with subprocess.Popen(
         ["cat"],
         stdin=subprocess.PIPE,
         pass_fds=descriptors,
-        env=env,
         stdout=subprocess.PIPE,
         bufsize=0,
     ) as process:
@@ -128,11 +127,11 @@ async def test_tcp_check_passes_if_the_server_closes_at_once(resets):
     assert result.passed, result.output
 
 
-async def test_daemon_without_a_cgroup_is_found_by_its_environment():
-    marks = {INSTANCE_VARIABLE: "one", TASK_VARIABLE: "web"}
+async def test_daemon_without_a_cgroup_is_found_by_its_mark():
     listener = socket.create_server(("127.0.0.1", 0))
-    with listener, other_process() as main, other_process(listener, **marks):
+    with listener, other_process() as main, other_process(listener) as daemon:
+        task_marks.write(daemon.pid, task_marks.Mark.of("web", "one"))
         for task_id in ("web", "db"):
-            task = Processes(main.pid, markers=("one", task_id))
+            task = Processes(main.pid, task_id=task_id)
             result = await Prober().check(task, Request(listener.getsockname()[1]), 30)
             assert (task_id == "web") == result.passed

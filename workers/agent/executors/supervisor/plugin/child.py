@@ -3,6 +3,7 @@
 from dataclasses import dataclass, fields
 from typing import Any, Self
 
+from swarmd.system.processes.task_marks import INSTANCE_VARIABLE, Mark
 from workers.agent.executors.supervisor.messages import ProgramSettings
 from workers.agent.spawn.setup import Setup
 
@@ -30,6 +31,7 @@ class Child:
 
     def setup(self) -> Setup:
         settings = self.settings
+        mark = Mark.of(settings.id, self.marks.get(INSTANCE_VARIABLE, ""), settings.stop_signal)
         return Setup(
             file=settings.file,
             argv=settings.argv,
@@ -43,7 +45,7 @@ class Child:
             capability_drop=settings.capability_drop,
             no_new_privileges=settings.no_new_privileges,
             join_files=self.join_files,
-            rlimits=settings.rlimits,
+            rlimits=[mark.limit, *settings.rlimits],
             oom_score_adj=settings.oom_score_adj,
             nice=settings.nice,
             sandbox=settings.sandbox,

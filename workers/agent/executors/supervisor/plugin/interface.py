@@ -132,7 +132,8 @@ class SwarmdInterface:
     def getChanges(self, boot: str, number: int, notify_path: str) -> str:
         """Return the changes since the previous call, and subscribe to the next change.
 
-        The response also has the held sockets, and the reason if no task can start.
+        The response also has the held sockets, the processes that cannot be ended, and the reason
+        if no task can start.
 
         @param string boot        From the previous response; on a mismatch, all tasks are returned
         @param int number         The sequence number from the previous response
@@ -141,8 +142,10 @@ class SwarmdInterface:
         """
         if notify_path:
             self._tasks.notifier.subscribe(notify_path)
-        changes = self._tasks.changes(boot, number)
-        return changes.to_json(shortage=self._tasks.shortage, sockets=self._tasks.listeners.held())
+        tasks = self._tasks
+        return tasks.changes(boot, number).to_json(
+            shortage=tasks.shortage, sockets=tasks.listeners.held(), stuck=tasks.stuck()
+        )
 
     def closeSockets(self, sockets: str) -> bool:
         """Close held sockets, except those that a running task uses.

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple, Self
 
-KILL_TIMEOUT: Final = 2.0  # Only a process that is stuck in the kernel takes longer.
+KILL_TIMEOUT: Final = 2.0  # Only a stuck process, or another user's, takes longer.
 # The end of the grace period is reserved for the stop signal, in case the stop command hangs.
 _SIGNAL_SHARE: Final = 0.2
 _MAX_SIGNAL_SECONDS: Final = 10.0
@@ -51,7 +51,7 @@ class Action(enum.Enum):
     STOP_CHILDREN = enum.auto()
     KILL = enum.auto()
     KILL_OVERDUE = enum.auto()
-    ABANDON = enum.auto()
+    KILL_AGAIN = enum.auto()
     FINALIZE = enum.auto()
 
 
@@ -66,8 +66,6 @@ class Run:
     phase: Phase = Phase.NEW
     reaped_pid: int = 0
     """The PID that the main process had, once it has exited."""
-    is_denied: bool = False
-    """Whether the kernel has refused a signal."""
     kill_at: float = math.inf
     """A monotonic time, unlike Supervisor's own deadline."""
 
@@ -111,8 +109,7 @@ RULES: Final = (
     Rule(Event.COMMAND_ENDED, (Phase.STOP_COMMAND,), Action.SIGNAL),
     Rule(Event.DEADLINE, (Phase.STOP_COMMAND,), Action.CANCEL_STOP_COMMAND),
     Rule(Event.DEADLINE, (Phase.SIGNALLED,), Action.KILL_OVERDUE),
-    Rule(Event.DEADLINE, (Phase.KILLED,), Action.ABANDON, lambda run: run.is_denied),
-    Rule(Event.DEADLINE, (Phase.KILLED,), Action.KILL),
+    Rule(Event.DEADLINE, (Phase.KILLED,), Action.KILL_AGAIN),
     # During a stop command, the children are left alone until it has ended.
     Rule(Event.MAIN_EXITED, (*_UP, Phase.SIGNALLED), Action.FOLLOW_CHILDREN),
     Rule(Event.MAIN_EXITED, (Phase.KILLED,), Action.FINALIZE),
@@ -129,7 +126,7 @@ NEXT_PHASES: Final = {
     Action.STOP_CHILDREN: Phase.SIGNALLED,
     Action.KILL: Phase.KILLED,
     Action.KILL_OVERDUE: Phase.KILLED,
-    Action.ABANDON: Phase.EXITED,
+    Action.KILL_AGAIN: Phase.KILLED,
     Action.FINALIZE: Phase.EXITED,
 }
 

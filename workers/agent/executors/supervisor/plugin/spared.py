@@ -1,7 +1,7 @@
 """The processes that have requested a stop, and may outlive their own task for a limited time.
 
 Otherwise, `supervisorctl restart all` would be killed between its stop and its start. They stay in
-the task's cgroup and keep its marker variables, so its limits and every later cleanup still apply.
+the task's cgroup and keep its mark, so its limits and every later cleanup still apply.
 """
 
 import contextlib
@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from swarmd.system.processes import proc_stat
+from swarmd.system.processes.proc_stat import start_time
 from workers.agent.executors.supervisor.plugin.dispatchers import Dispatchers
 
 _READ_BYTES: Final = 1 << 16
@@ -27,30 +28,15 @@ class Spared:
 
     def add(self, pids: Iterable[int]) -> None:
         pids = self.running().union(pids)
-        self._start_times = {pid: started for pid in pids if (started := _start_time(pid))}
-
-    def add_descendants(self) -> None:
-        """Record them before their parents exit. Without a cgroup, nothing else may find them."""
-        pids = _all_pids()
-        self.add(set(pids).difference(self._unrelated(pids)))
+        self._start_times = {pid: started for pid in pids if (started := start_time(pid))}
 
     def running(self) -> set[int]:
         """Return the processes that were added and have not exited."""
-        return {pid for pid, started in self._start_times.items() if _start_time(pid) == started}
+        return {pid for pid, started in self._start_times.items() if start_time(pid) == started}
 
     def others(self, pids: list[int]) -> list[int]:
         """Return the processes that are not spared at present."""
-        return self._unrelated(pids) if time.monotonic() < self.deadline else pids
-
-    def signal_others(self, group: int, signum: int) -> None:
-        """Signal the members of a process group that are not spared."""
-        for pid in _all_pids():
-            with contextlib.suppress(ProcessLookupError, PermissionError):
-                if os.getpgid(pid) == group and self.others([pid]):
-                    os.kill(pid, signum)
-
-    def _unrelated(self, pids: list[int]) -> list[int]:
-        roots = self.running()
+        roots = self.running() if time.monotonic() < self.deadline else set()
         return [pid for pid in pids if not _descends(pid, roots)]
 
 
@@ -79,14 +65,3 @@ def _descends(pid: int, roots: set[int]) -> bool:
             pid = int(proc_stat.read(pid)[proc_stat.PARENT])
         return True
     return False
-
-
-def _start_time(pid: int) -> bytes | None:
-    with contextlib.suppress(OSError):
-        if (fields := proc_stat.read(pid))[proc_stat.STATE] != b"Z":
-            return fields[proc_stat.START_TIME]
-    return None
-
-
-def _all_pids() -> list[int]:
-    return [int(name) for name in os.listdir("/proc") if name.isdigit()]  # noqa: PTH208 - faster

@@ -20,10 +20,17 @@ from supervisor.events import ProcessCommunicationStderrEvent, ProcessCommunicat
 from supervisor.process import Subprocess
 from supervisor.states import ProcessStates, getProcessStateDescription
 
+from swarmd.system.processes import cgroup_files, proc_stat
+from swarmd.system.processes.task_marks import Mark
+from swarmd.system.processes.task_processes import (
+    RECENT_SECONDS,
+    TaskProcesses,
+    describe_stuck,
+    oldest_orphan,
+)
 from workers.agent.executors.errors import killed_message
 from workers.agent.executors.supervisor import main_process
 from workers.agent.executors.supervisor.cgroup import CgroupTree
-from workers.agent.executors.supervisor.leftovers import oldest_orphan
 from workers.agent.executors.supervisor.messages import ProgramSettings, ProgramStatus
 from workers.agent.executors.supervisor.plugin import run_steps
 from workers.agent.executors.supervisor.plugin.dispatchers import Dispatchers
@@ -71,14 +78,11 @@ class Owner(Protocol):
     def wake_within(self, seconds: float) -> None:
         """Run supervisord's loop again within this time."""
 
-    def watch_descendants(self, process: "TaskProcess") -> bool:
-        """Return whether the reaped process may have descendants, and watch them if so.
-
-        The process receives ALL_EXITED when they have exited.
-        """
+    def watch_descendants(self, process: "TaskProcess") -> None:
+        """Watch the descendants of the reaped process, which receives ALL_EXITED after them."""
 
     def on_exit(self, process: "TaskProcess") -> None:
-        """Record that the process was reaped and its process group was sent SIGKILL."""
+        """Record that the process was reaped, and kill what is left of its task."""
 
     def restart(self, process: "TaskProcess") -> PendingRestart:
         """Ask the agent to run a task again that an operator has stopped."""
@@ -95,6 +99,7 @@ class Findings:
     watchdog_failure: str = ""
     survivors: list[int] = field(default_factory=list)
     stop_problems: list[str] = field(default_factory=list)
+    stuck: str = ""
 
 
 class TaskProcess(Subprocess):  # type: ignore[misc]
@@ -109,6 +114,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
     stopped_by_operator = False  # through supervisord's own API instead of by the agent
     pending_restart: PendingRestart | None = None
     spared: Spared | None = None
+    has_forked = False
 
     def __init__(self, options: Any, settings: ProgramSettings, owner: Owner) -> None:
         super().__init__(TaskConfig(options, settings))
@@ -120,6 +126,8 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             stops_with_kill=settings.stop_signal == signal.SIGKILL,
         )
         self.resources = TaskResources(settings, owner.instance)
+        mark = Mark.of(settings.id, owner.instance, settings.stop_signal)
+        self.members = TaskProcesses(mark, uid=settings.uid)
         self.findings = Findings()
         self.queued_work: list[tuple[WorkQueue, int]] = []  # Tickets to wait for before it ends.
         self.sequence = 0  # The sequence number of its latest change.
@@ -133,12 +141,27 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         is_stop = event in (Event.STOP, Event.KILL) and self.run.phase <= Phase.RUNNING
         if is_stop and self.spared and not self.spared.survives_stop:
             self.spared = None
+        if is_stop:
+            self.trace(since=time.monotonic() - RECENT_SECONDS)
         self.run, action = run_steps.next_step(self.run, event, time.monotonic())
         if action is not None:
             self._ACTIONS[action](self)
 
     def enter(self, phase: Phase) -> None:
         self.run = self.run.enter(phase, time.monotonic())
+
+    def trace(self, since: float) -> None:
+        """Find the processes that only their parents connect with the task, before those exit."""
+        if self.has_forked and not self.has_ended:
+            with contextlib.suppress(OSError):
+                self.members.find(since)
+
+    def record_stuck(self, pids: list[int]) -> None:
+        """Record the processes that remain after SIGKILL."""
+        stuck = describe_stuck(pids, self.settings.group) if pids else ""
+        if stuck != self.findings.stuck:
+            self.findings.stuck = stuck
+            self.owner.on_change(self)
 
     def record_remaining(self, pids: list[int]) -> None:
         """Record the processes that outlive a main process that exited by itself."""
@@ -148,7 +171,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             self.owner.on_change(self)
 
     def abort(self, reason: str) -> None:
-        """Kill the process group and leave the state machine, whatever its state. Never raises."""
+        """Leave the state machine, whatever its state. The owner kills the rest. Never raises."""
         if self.state == ProcessStates.UNKNOWN or self.has_ended:
             return
         self.enter(Phase.EXITED)
@@ -159,7 +182,9 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         if not self.run.reaped_pid:
             self.findings.wait_status = signal.SIGKILL
         steps = (
-            lambda: pid and self.config.options.kill(-pid, signal.SIGKILL),
+            lambda: (
+                pid and not self.run.reaped_pid and self.config.options.kill(-pid, signal.SIGKILL)
+            ),
             lambda: self.owner.dispatchers.remove(dispatchers),
             lambda: self._close_logs(dispatchers.values()),
             self.resources.close,
@@ -292,11 +317,19 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             self.change_state(ProcessStates.STARTING)
             self.change_state(ProcessStates.BACKOFF)
             return None
-        self.config.options.fork = lambda: self.resources.fork(self.owner.spawner, self.pipes)
+        self.config.options.fork = self._fork
         pid: int | None = super().spawn()
         del self.config.options.fork  # Reference cycles would keep finished tasks in memory.
         if writer := self.pipes.pop("child_exec", None):
             os.close(writer)
+        return pid
+
+    def _fork(self) -> int:
+        self.has_forked = True  # Even after an error, a child may exist.
+        self.members.cgroup = self.resources.cgroup.path if self.resources.cgroup else None
+        pid = self.resources.fork(self.owner.spawner, self.pipes)
+        with contextlib.suppress(OSError):
+            self.members.add(pid)
         return pid
 
     def _on_exec(self, descriptor: int, error: str) -> None:
@@ -330,7 +363,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         """
         if pid == self.pid or uid in (0, self.settings.uid):
             return True
-        return self.resources.cgroup is not None and pid in self.resources.cgroup.members()
+        return self.members.cgroup is not None and pid in cgroup_files.members(self.members.cgroup)
 
     def _announce_main(self, pid: int) -> None:
         if pid != self.findings.announced_pid:
@@ -381,14 +414,13 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         if self.run.reaped_pid:
             self._follow_children()  # The owner signals those that remain.
         else:
-            is_suspended = main_process.is_suspended(self.pid)
+            is_suspended = proc_stat.is_suspended(self.pid)
             self._send(self.settings.stop_signal, to_group=self.settings.stop_as_group)
             if is_suspended:  # Otherwise, it could not run its handler.
                 self._send(signal.SIGCONT, to_group=True)
 
     def _follow_children(self) -> None:
-        if not self.owner.watch_descendants(self):
-            self.handle(Event.ALL_EXITED)
+        self.owner.watch_descendants(self)
 
     def _stop_children(self) -> None:
         if not self.findings.wait_status:
@@ -414,19 +446,12 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             self.findings.stop_problems.append(subject + killed_message(seconds))
         self._kill()
 
-    def _abandon(self) -> None:
-        self.abort(f"supervisord is not permitted to signal process {self.pid}")
-        self.owner.on_exit(self)
+    def _kill_again(self) -> None:
+        self.record_stuck([self.pid])
+        self._kill()
 
     def _finalize(self) -> None:
-        """Kill the remaining process group and record the exit."""
-        groups = {self.pid, self.run.reaped_pid}
-        if main_process.exists(self.run.reaped_pid):  # Another process has its number by now.
-            groups.remove(self.run.reaped_pid)
-        kill_group = self.spared.signal_others if self.spared else os.killpg
-        for group in groups - {0}:
-            with contextlib.suppress(ProcessLookupError, PermissionError):
-                kill_group(group, signal.SIGKILL)
+        """Record the exit. The owner kills any process that remains."""
         self.state, self.findings.survivors = self._announced_state, []
         self.resources.close_stop_command()
         self.owner.dispatchers.remove(self.dispatchers)
@@ -445,8 +470,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         self.change_state(ProcessStates.STOPPING)
 
     def _send(self, signum: int, *, to_group: bool) -> None:
-        if not self.config.options.kill(-self.pid if to_group else self.pid, signum):
-            self.run = replace(self.run, is_denied=True)
+        self.config.options.kill(-self.pid if to_group else self.pid, signum)
 
     def _close_logs(self, dispatchers: Iterable[Any]) -> None:
         outputs = (item for item in dispatchers if isinstance(item, TaskOutput))
@@ -461,7 +485,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         Action.STOP_CHILDREN: _stop_children,
         Action.KILL: _kill,
         Action.KILL_OVERDUE: _kill_overdue,
-        Action.ABANDON: _abandon,
+        Action.KILL_AGAIN: _kill_again,
         Action.FINALIZE: _finalize,
     }
 

@@ -24,8 +24,8 @@ class TaskOptions:
     def warn(self, message: str) -> None:
         self._options.logger.warn(message)  # noqa: G010 - Supervisor's logger
 
-    def kill(self, pid: int, signum: int) -> bool:
-        """Send a signal, and return whether that was permitted.
+    def kill(self, pid: int, signum: int) -> None:
+        """Send a signal, or log that it is not permitted.
 
         It also reaches a child that has not created its process group yet. After an exception,
         Supervisor would change the process's state to UNKNOWN.
@@ -38,8 +38,6 @@ class TaskOptions:
                     os.kill(abs(pid), signum)
         except PermissionError as error:
             self.warn(f"cannot send signal {signum} to {abs(pid)}: {error.strerror}")
-            return False
-        return True
 
 
 class TaskConfig(ProcessConfig):  # type: ignore[misc]

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
+from swarmd.system.processes.task_marks import INSTANCE_VARIABLE, TASK_VARIABLE
 from swarmd.system.sandbox.mount_plan import socket_rule
 from workers.agent.executors.supervisor.cgroup import CgroupTree, TaskCgroup
-from workers.agent.executors.supervisor.leftovers import INSTANCE_VARIABLE, TASK_VARIABLE
 from workers.agent.executors.supervisor.messages import ProgramSettings
 from workers.agent.executors.supervisor.plugin.child import Child
 from workers.agent.executors.supervisor.plugin.listeners import Listeners

@@ -19,6 +19,7 @@ from supervisor import events
 from supervisor.medusa.asyncore_25 import ExitNow
 from supervisor.states import ProcessStates, SupervisorStates
 
+from swarmd.system.processes.task_processes import RECENT_SECONDS, TaskProcesses, describe_stuck
 from swarmd.system.service_managers.endpoint_variables import ENDPOINT_VARIABLE, PLUGIN_VARIABLE
 from swarmd.system.service_managers.supervisor_loop import run_loop
 from workers.agent.executors.supervisor.cgroup import CgroupTree
@@ -35,9 +36,9 @@ from workers.agent.executors.supervisor.plugin.dispatchers import Dispatchers
 from workers.agent.executors.supervisor.plugin.groups import TaskGroups
 from workers.agent.executors.supervisor.plugin.listeners import Listeners
 from workers.agent.executors.supervisor.plugin.log_forwarder import LogForwarder
+from workers.agent.executors.supervisor.plugin.logins import Logins
 from workers.agent.executors.supervisor.plugin.notifier import ChangeNotifier
 from workers.agent.executors.supervisor.plugin.own_logs import OwnLogs
-from workers.agent.executors.supervisor.plugin.process_scanner import ProcessScanner
 from workers.agent.executors.supervisor.plugin.run_steps import Event, Phase
 from workers.agent.executors.supervisor.plugin.runtime_directories import (
     Deletions,
@@ -95,9 +96,9 @@ class Tasks:
         self._to_remove: set[str] = set()
         self._groups = TaskGroups(supervisord, self.discard)
         self._held = manual_restarts.HeldTasks(supervisord)
-        scanner = ProcessScanner(instance, self._add_queue("process scans"))
-        self._descendants = Descendants(scanner, self.guard, self._clean_up)
-        self._sweep()
+        self._descendants = Descendants(self.guard, self._clean_up)
+        self._logins = Logins(self.dispatchers, self._trace_all)
+        self._leftovers = self._sweep()
         events.subscribe(events.SupervisorStoppingEvent, self._on_stopping)
         supervisord.runforever = self._run_loop
 
@@ -122,6 +123,15 @@ class Tasks:
         ]
         statuses = [process.status() for process in changed]
         return Changes(boot=self.boot, number=self._sequence, whole=whole, programs=statuses)
+
+    def stuck(self) -> list[str]:
+        """Describe the processes that remain after SIGKILL."""
+        since = time.monotonic() - RECENT_SECONDS
+        found = {task: pids for task in self._leftovers if (pids := task.find(since))}
+        self._leftovers = list(found)
+        problems = [describe_stuck(pids, "a program's earlier run") for pids in found.values()]
+        problems += (process.findings.stuck for process in self.processes.values())
+        return [problem for problem in problems if problem]
 
     # Requests from the agent. All are idempotent.
 
@@ -216,17 +226,14 @@ class Tasks:
     def wake_within(self, seconds: float) -> None:
         self._wakeup.within(seconds)
 
-    def watch_descendants(self, process: TaskProcess) -> bool:
+    def watch_descendants(self, process: TaskProcess) -> None:
         """Watch the processes that outlive the main one, and stop them unless they may stay."""
         self.listeners.repair(process.settings)
-        if process.resources.cgroup and process.resources.cgroup.is_empty():
-            return False
         if process.run.phase > Phase.RUNNING or not process.settings.wait_for_children:
             self._descendants.stop(process)
         else:
             self._descendants.wait(process)
         self._wakeup.now()
-        return True
 
     def on_exit(self, process: TaskProcess) -> None:
         """Handle a reaped process. Its task ends once the descendants are gone too."""
@@ -237,6 +244,11 @@ class Tasks:
         process.findings.failure = RESTARTED
         self._release(process)
         return manual_restarts.PendingRestart(partial(self.processes.get, process.settings.id))
+
+    def _trace_all(self) -> None:
+        now = time.monotonic()
+        for process in self.processes.values():
+            process.trace(since=now)
 
     def _release(self, process: TaskProcess) -> None:
         """Stop waiting for an operator to start the task again."""
@@ -363,10 +375,10 @@ class Tasks:
         # All remaining tasks stop together; supervisord would wait for one group after another.
         stop_node_first(self._supervisord, lambda: self.stop_all(remove=False))
 
-    def _sweep(self) -> None:
-        if not sweep(self.instance, self.tree):
-            self._log.warn("a process left by an earlier run cannot be killed")
+    def _sweep(self) -> list[TaskProcesses]:
+        remaining = sweep(self.tree)
         notify.remove_sockets(self.instance)
+        return remaining
 
     def _close(self) -> None:
         """Release everything. A reload creates a new instance in the same process."""
@@ -386,6 +398,7 @@ class Tasks:
         for queue in (*self.log_forwarder.queues.values(), *reversed(self._queues)):
             queue.close(None if is_reloading else max(0.0, deadline - time.monotonic()))
         self.spawner.close()
+        self._logins.close()
         self.dispatchers.close()
         self.notifier.close()
         self._wakeup.close()
