@@ -27,7 +27,7 @@ from swarmd.api.protos import objects_pb2 as swarmd_dot_api_dot_protos_dot_objec
 from swarmd.api.protos import plugin_pb2 as swarmd_dot_api_dot_protos_dot_plugin__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eswarmd/api/protos/alerts.proto\x12\tswarmd.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\"\xf7\x01\n\x05\x41lert\x12\n\n\x02id\x18\x01 \x01(\t\x12\r\n\x05\x65vent\x18\x02 \x01(\t\x12\x10\n\x08resolved\x18\x03 \x01(\x08\x12&\n\x02\x61t\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0f\n\x07message\x18\x05 \x01(\t\x12\x12\n\nservice_id\x18\x06 \x01(\t\x12\x14\n\x0cservice_name\x18\x07 \x01(\t\x12\x0f\n\x07node_id\x18\x08 \x01(\t\x12\x11\n\tnode_name\x18\t \x01(\t\x12\r\n\x05\x63ount\x18\n \x01(\r\x12\x10\n\x08severity\x18\x0b \x01(\t\x12\x19\n\x11replaced_severity\x18\x0c \x01(\t\"\xd4\x02\n\nAlertTopic\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12 \n\x06latest\x18\x03 \x01(\x0b\x32\x10.swarmd.v1.Alert\x12\x12\n\noccurrence\x18\x04 \x01(\t\x12\x31\n\x06unsent\x18\x05 \x03(\x0b\x32!.swarmd.v1.AlertTopic.UnsentEntry\x12\x32\n\x07sent_at\x18\x06 \x03(\x0b\x32!.swarmd.v1.AlertTopic.SentAtEntry\x12\x17\n\x0f\x66iring_severity\x18\x07 \x01(\t\x1a-\n\x0bUnsentEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\r:\x02\x38\x01\x1a-\n\x0bSentAtEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x01:\x02\x38\x01\"\x83\x01\n\rAlertDelivery\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x0e\n\x06target\x18\x03 \x01(\t\x12\x1f\n\x05\x61lert\x18\x04 \x01(\x0b\x32\x10.swarmd.v1.Alert\x12\r\n\x05topic\x18\x05 \x01(\t\":\n\x0b\x41lertTarget\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06queued\x18\x02 \x01(\r\x12\r\n\x05\x65rror\x18\x03 \x01(\t\"\x13\n\x11ListAlertsRequest\"_\n\x12ListAlertsResponse\x12 \n\x06\x61lerts\x18\x01 \x03(\x0b\x32\x10.swarmd.v1.Alert\x12\'\n\x07targets\x18\x02 \x03(\x0b\x32\x16.swarmd.v1.AlertTarget\"\x12\n\x10TestAlertRequest\"<\n\x11TestAlertResponse\x12\'\n\x07targets\x18\x01 \x03(\x0b\x32\x16.swarmd.v1.AlertTarget2\xc5\x01\n\x06\x41lerts\x12^\n\nListAlerts\x12\x1c.swarmd.v1.ListAlertsRequest\x1a\x1d.swarmd.v1.ListAlertsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12[\n\tTestAlert\x12\x1b.swarmd.v1.TestAlertRequest\x1a\x1c.swarmd.v1.TestAlertResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eswarmd/api/protos/alerts.proto\x12\tswarmd.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1fswarmd/api/protos/objects.proto\x1a\x1eswarmd/api/protos/plugin.proto\"\xf7\x01\n\x05\x41lert\x12\n\n\x02id\x18\x01 \x01(\t\x12\r\n\x05\x65vent\x18\x02 \x01(\t\x12\x10\n\x08resolved\x18\x03 \x01(\x08\x12&\n\x02\x61t\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0f\n\x07message\x18\x05 \x01(\t\x12\x12\n\nservice_id\x18\x06 \x01(\t\x12\x14\n\x0cservice_name\x18\x07 \x01(\t\x12\x0f\n\x07node_id\x18\x08 \x01(\t\x12\x11\n\tnode_name\x18\t \x01(\t\x12\r\n\x05\x63ount\x18\n \x01(\r\x12\x10\n\x08severity\x18\x0b \x01(\t\x12\x19\n\x11replaced_severity\x18\x0c \x01(\t\"\xca\x03\n\nAlertTopic\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12 \n\x06latest\x18\x03 \x01(\x0b\x32\x10.swarmd.v1.Alert\x12\x12\n\noccurrence\x18\x04 \x01(\t\x12\x31\n\x06unsent\x18\x05 \x03(\x0b\x32!.swarmd.v1.AlertTopic.UnsentEntry\x12\x32\n\x07sent_at\x18\x06 \x03(\x0b\x32!.swarmd.v1.AlertTopic.SentAtEntry\x12\x17\n\x0f\x66iring_severity\x18\x07 \x01(\t\x12\x0f\n\x07release\x18\x08 \x01(\t\x12\x33\n\x07repeats\x18\t \x03(\x0b\x32\".swarmd.v1.AlertTopic.RepeatsEntry\x1a-\n\x0bUnsentEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\r:\x02\x38\x01\x1a-\n\x0bSentAtEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x01:\x02\x38\x01\x1a.\n\x0cRepeatsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\r:\x02\x38\x01\"\x83\x01\n\rAlertDelivery\x12\n\n\x02id\x18\x01 \x01(\t\x12&\n\x04meta\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Meta\x12\x0e\n\x06target\x18\x03 \x01(\t\x12\x1f\n\x05\x61lert\x18\x04 \x01(\x0b\x32\x10.swarmd.v1.Alert\x12\r\n\x05topic\x18\x05 \x01(\t\":\n\x0b\x41lertTarget\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06queued\x18\x02 \x01(\r\x12\r\n\x05\x65rror\x18\x03 \x01(\t\"\x13\n\x11ListAlertsRequest\"_\n\x12ListAlertsResponse\x12 \n\x06\x61lerts\x18\x01 \x03(\x0b\x32\x10.swarmd.v1.Alert\x12\'\n\x07targets\x18\x02 \x03(\x0b\x32\x16.swarmd.v1.AlertTarget\"\x12\n\x10TestAlertRequest\"<\n\x11TestAlertResponse\x12\'\n\x07targets\x18\x01 \x03(\x0b\x32\x16.swarmd.v1.AlertTarget2\xc5\x01\n\x06\x41lerts\x12^\n\nListAlerts\x12\x1c.swarmd.v1.ListAlertsRequest\x1a\x1d.swarmd.v1.ListAlertsResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-manager\x12[\n\tTestAlert\x12\x1b.swarmd.v1.TestAlertRequest\x1a\x1c.swarmd.v1.TestAlertResponse\"\x13\xda\xe4\x19\x0f\n\rswarm-managerb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -38,6 +38,8 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_ALERTTOPIC_UNSENTENTRY']._serialized_options = b'8\001'
   _globals['_ALERTTOPIC_SENTATENTRY']._loaded_options = None
   _globals['_ALERTTOPIC_SENTATENTRY']._serialized_options = b'8\001'
+  _globals['_ALERTTOPIC_REPEATSENTRY']._loaded_options = None
+  _globals['_ALERTTOPIC_REPEATSENTRY']._serialized_options = b'8\001'
   _globals['_ALERTS'].methods_by_name['ListAlerts']._loaded_options = None
   _globals['_ALERTS'].methods_by_name['ListAlerts']._serialized_options = b'\332\344\031\017\n\rswarm-manager'
   _globals['_ALERTS'].methods_by_name['TestAlert']._loaded_options = None
@@ -45,23 +47,25 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_ALERT']._serialized_start=144
   _globals['_ALERT']._serialized_end=391
   _globals['_ALERTTOPIC']._serialized_start=394
-  _globals['_ALERTTOPIC']._serialized_end=734
-  _globals['_ALERTTOPIC_UNSENTENTRY']._serialized_start=642
-  _globals['_ALERTTOPIC_UNSENTENTRY']._serialized_end=687
-  _globals['_ALERTTOPIC_SENTATENTRY']._serialized_start=689
-  _globals['_ALERTTOPIC_SENTATENTRY']._serialized_end=734
-  _globals['_ALERTDELIVERY']._serialized_start=737
-  _globals['_ALERTDELIVERY']._serialized_end=868
-  _globals['_ALERTTARGET']._serialized_start=870
-  _globals['_ALERTTARGET']._serialized_end=928
-  _globals['_LISTALERTSREQUEST']._serialized_start=930
-  _globals['_LISTALERTSREQUEST']._serialized_end=949
-  _globals['_LISTALERTSRESPONSE']._serialized_start=951
-  _globals['_LISTALERTSRESPONSE']._serialized_end=1046
-  _globals['_TESTALERTREQUEST']._serialized_start=1048
-  _globals['_TESTALERTREQUEST']._serialized_end=1066
-  _globals['_TESTALERTRESPONSE']._serialized_start=1068
-  _globals['_TESTALERTRESPONSE']._serialized_end=1128
-  _globals['_ALERTS']._serialized_start=1131
-  _globals['_ALERTS']._serialized_end=1328
+  _globals['_ALERTTOPIC']._serialized_end=852
+  _globals['_ALERTTOPIC_UNSENTENTRY']._serialized_start=712
+  _globals['_ALERTTOPIC_UNSENTENTRY']._serialized_end=757
+  _globals['_ALERTTOPIC_SENTATENTRY']._serialized_start=759
+  _globals['_ALERTTOPIC_SENTATENTRY']._serialized_end=804
+  _globals['_ALERTTOPIC_REPEATSENTRY']._serialized_start=806
+  _globals['_ALERTTOPIC_REPEATSENTRY']._serialized_end=852
+  _globals['_ALERTDELIVERY']._serialized_start=855
+  _globals['_ALERTDELIVERY']._serialized_end=986
+  _globals['_ALERTTARGET']._serialized_start=988
+  _globals['_ALERTTARGET']._serialized_end=1046
+  _globals['_LISTALERTSREQUEST']._serialized_start=1048
+  _globals['_LISTALERTSREQUEST']._serialized_end=1067
+  _globals['_LISTALERTSRESPONSE']._serialized_start=1069
+  _globals['_LISTALERTSRESPONSE']._serialized_end=1164
+  _globals['_TESTALERTREQUEST']._serialized_start=1166
+  _globals['_TESTALERTREQUEST']._serialized_end=1184
+  _globals['_TESTALERTRESPONSE']._serialized_start=1186
+  _globals['_TESTALERTRESPONSE']._serialized_end=1246
+  _globals['_ALERTS']._serialized_start=1249
+  _globals['_ALERTS']._serialized_end=1446
 # @@protoc_insertion_point(module_scope)

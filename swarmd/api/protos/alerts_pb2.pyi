@@ -125,6 +125,26 @@ class AlertTopic(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class RepeatsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ID_FIELD_NUMBER: _builtins.int
     META_FIELD_NUMBER: _builtins.int
     LATEST_FIELD_NUMBER: _builtins.int
@@ -132,12 +152,16 @@ class AlertTopic(_message.Message):
     UNSENT_FIELD_NUMBER: _builtins.int
     SENT_AT_FIELD_NUMBER: _builtins.int
     FIRING_SEVERITY_FIELD_NUMBER: _builtins.int
+    RELEASE_FIELD_NUMBER: _builtins.int
+    REPEATS_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """NAME/OBJECT_ID"""
     occurrence: _builtins.str
     """Identifies the latest occurrence, so that a new leader does not report it again."""
     firing_severity: _builtins.str
     """The severity of the last alert that was sent, unless that was a resolution."""
+    release: _builtins.str
+    """Identifies the release that the latest occurrence concerns, if any."""
     @_builtins.property
     def meta(self) -> _objects_pb2.Meta: ...
     @_builtins.property
@@ -148,7 +172,11 @@ class AlertTopic(_message.Message):
 
     @_builtins.property
     def sent_at(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
-        """By event, the Unix time of the last alert. A warning that can become critical has its own key."""
+        """By event and release, the Unix time of the last alert."""
+
+    @_builtins.property
+    def repeats(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """By the keys of sent_at, the number of alerts after the first."""
 
     def __init__(
         self,
@@ -160,10 +188,12 @@ class AlertTopic(_message.Message):
         unsent: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         sent_at: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
         firing_severity: _builtins.str = ...,
+        release: _builtins.str = ...,
+        repeats: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["latest", b"latest", "meta", b"meta"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["firing_severity", b"firing_severity", "id", b"id", "latest", b"latest", "meta", b"meta", "occurrence", b"occurrence", "sent_at", b"sent_at", "unsent", b"unsent"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["firing_severity", b"firing_severity", "id", b"id", "latest", b"latest", "meta", b"meta", "occurrence", b"occurrence", "release", b"release", "repeats", b"repeats", "sent_at", b"sent_at", "unsent", b"unsent"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -88,7 +88,8 @@ def download(address, _):
 
 
 def alert(address, _):
-    assert asyncio.run(http_client.post(urlsplit(f"https://{address}/"), {}, b"", SECONDS)) is None
+    request = http_client.post(urlsplit(f"https://{address}/"), {}, b"", SECONDS)
+    assert asyncio.run(request).status < 300
 
 
 def resolve_image(address, _):

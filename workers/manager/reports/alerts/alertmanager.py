@@ -40,11 +40,15 @@ _LASTING: Final[dict[str, dict[str, str]]] = {
 
 def active(tx: ReadTx) -> list[Notice]:
     """Return the problems that must be sent again so that they do not expire."""
-    return [
-        notices.of(tx, topic.latest, topic.id)
-        for topic in tx.alerts.find()
-        if _lasting_labels(topic.id) and not topic.latest.resolved
-    ]
+    found = []
+    for topic in tx.alerts.find():
+        if _lasting_labels(topic.id) and topic.firing_severity:
+            notice = notices.of(tx, topic.latest, topic.id)
+            text = f"{notice.text}, but it may not last" if notice.is_resolved else notice.text
+            found.append(
+                replace(notice, status="firing", severity=topic.firing_severity, text=text)
+            )
+    return found
 
 
 def encode(batch: Sequence[Notice], now: float) -> Message:

@@ -14,6 +14,7 @@ from swarmd.rules.display.runs import describe
 from swarmd.rules.display.words import counted
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import node_loss
+from swarmd.rules.releases import revisions
 from swarmd.rules.scheduling import node_problems
 from swarmd.rules.scheduling.node_problems import ProblemKind
 from swarmd.store import ReadTx
@@ -62,6 +63,18 @@ class Observation:
     topic: str
     occurrence: str
     alert: Alert
+    release: str = ""
+
+
+def release_of(source: api.Task | api.Service) -> str:
+    """Identify the code and settings that a task runs, or that a service's next task will."""
+    if isinstance(source, api.Service):
+        return _digest(source.spec.annotations, source.spec.task)
+    return _digest(source.service_annotations, source.spec)
+
+
+def _digest(annotations: api.Annotations, spec: api.TaskSpec) -> str:
+    return revisions.digest(api.ServiceSpec(annotations=annotations, task=spec)).hex()[:12]
 
 
 def observe_node(tx: ReadTx, node: api.Node) -> Iterator[Observation]:
@@ -240,20 +253,27 @@ def observe_status(service: api.Service) -> Iterator[Observation]:
         return
     started = str(times.seconds(status.started_at))
     message = f"service {name}: {status.message}"
+    # Rollbacks from two releases to the same one are not repeats.
+    release = release_of(service) + release_of(api.Service(spec=service.previous_spec))
     if status.state in _ROLLBACK:
         topic = f"rollback/{service.id}"
-        yield observation(topic, started, about(service), "update.rolled-back", message)
+        yield observation(
+            topic, started, about(service), "update.rolled-back", message, release=release
+        )
     # A canary that waits for promotion is paused too, but not because of a failure.
     if services.update_paused(service) and UpdateCondition.TASK_FAILED.holds(status):
         topic, occurrence = f"update/{service.id}", f"{started} {status.state}"
-        yield observation(topic, occurrence, about(service), "update.failed", message)
+        yield observation(
+            topic, occurrence, about(service), "update.failed", message, release=release
+        )
 
 
 def job_failure(service: api.Service, reason: str) -> Observation:
     message = f"job {service.spec.annotations.name} {reason}"
     run = runs.last(service) or runs.Run()
     occurrence = f"{run.number} {run.started_at}" if run.cause == run.BOOT else str(run.number)
-    return observation(f"job/{service.id}", occurrence, about(service), "job.failed", message)
+    topic, release = f"job/{service.id}", str(run.revision)
+    return observation(topic, occurrence, about(service), "job.failed", message, release=release)
 
 
 def observe_run(service: api.Service, since: float) -> Iterator[Observation]:
@@ -272,10 +292,12 @@ def about(service: api.Service) -> Alert:
     return Alert(service_id=service.id, service_name=service.spec.annotations.name)
 
 
-def observation(topic: str, occurrence: str, alert: Alert, event: str, message: str) -> Observation:
+def observation(
+    topic: str, occurrence: str, alert: Alert, event: str, message: str, *, release: str = ""
+) -> Observation:
     alert.event, alert.resolved = event, occurrence == RESOLVED
     alert.severity = default_severity(event)
     alert.message = sanitize(message)[:_MAX_MESSAGE_CHARS]
     if command := _COMMANDS.get(event):
         alert.message += f"; see `swarmctl {command} {alert.service_name}`"
-    return Observation(topic, occurrence, alert)
+    return Observation(topic, occurrence, alert, release)

@@ -5,8 +5,10 @@ import base64
 import contextlib
 import json
 import re
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass
+from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from typing import Final
 from urllib.parse import SplitResult, unquote, unquote_plus, unquote_to_bytes
@@ -24,22 +26,23 @@ _BODY_SECONDS: Final = 2.0
 MAX_BODY_BYTES: Final = 8192
 _MAX_REASON_CHARS: Final = 300
 _HTML: Final = re.compile(r"\s*<(?:!doctype|html)", re.IGNORECASE)
+_OLD_DISCORD: Final = re.compile(r"/api(/v[1-7])?/webhooks/\d+/[^/]+(/slack)?/?")
 _TITLE: Final = re.compile(r"<title>([^<]*)<", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)
-class Refusal:
-    """A response whose status is not 2xx."""
-
+class Response:
     status: int
     reason: str
-    retry_after: float
+    """The explanation of a status that is not 2xx."""
+    wait_seconds: float
+    """How long the server requires the client to wait before its next request."""
 
 
 async def post(
     url: SplitResult, headers: Mapping[str, str], body: bytes, seconds: float
-) -> Refusal | None:
-    """Return None on success. Raise TimeoutError, OSError or ProtocolError without a response."""
+) -> Response:
+    """Return the response, or raise TimeoutError, OSError or ProtocolError."""
     client = h11.Connection(h11.CLIENT)
     with contextlib.ExitStack() as stack:
         async with time_limit(seconds):
@@ -52,11 +55,28 @@ async def post(
             writer.write((client.send(_request(url, headers, len(body))) or b"") + body)
             while not isinstance(response := await _next_event(client, reader), h11.Response):
                 pass
-        if response.status_code < HTTPStatus.MULTIPLE_CHOICES:
-            return None
-        delay = dict(response.headers).get(b"retry-after", b"")
-        retry_after = float(delay) if re.fullmatch(rb"\d+(\.\d+)?", delay) else 0.0
-        return Refusal(response.status_code, await _read_reason(client, reader, url), retry_after)
+        is_refusal = response.status_code >= HTTPStatus.MULTIPLE_CHOICES
+        reason = await _read_reason(client, reader, url) if is_refusal else ""
+        return Response(response.status_code, reason, _wait_seconds(dict(response.headers), url))
+
+
+def _wait_seconds(headers: Mapping[bytes, bytes], url: SplitResult) -> float:
+    seconds = _seconds(headers.get(b"retry-after", b""))
+    if _OLD_DISCORD.fullmatch(url.path):
+        seconds /= 1000  # the unit before version 8 of its API; the default version is 6
+    if headers.get(b"x-ratelimit-remaining") == b"0":
+        seconds = max(seconds, _seconds(headers.get(b"x-ratelimit-reset-after", b"")))
+    return seconds
+
+
+def _seconds(value: bytes) -> float:
+    """Return the delay in a header that has a number or a date, or 0."""
+    if re.fullmatch(rb"\d+(\.\d+)?", value):
+        return float(value)
+    try:
+        return max(0.0, parsedate_to_datetime(value.decode()).timestamp() - time.time())
+    except (ValueError, OverflowError):
+        return 0.0
 
 
 def _request(url: SplitResult, extra_headers: Mapping[str, str], length: int) -> h11.Request:

@@ -2,7 +2,6 @@
 
 import asyncio
 import math
-from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from functools import partial
 from random import Random
@@ -10,7 +9,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, times
-from swarmd.api.protos.alerts_pb2 import AlertDelivery, AlertTopic
+from swarmd.api.protos.alerts_pb2 import AlertDelivery
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.api.protos.proxy_pb2 import Domain
@@ -25,7 +24,7 @@ from swarmd.rules.replicas import failures, slots
 from swarmd.rules.replicas.state import STALL_SECONDS
 from swarmd.rules.replicas.summary import Summary
 from swarmd.rules.scheduling import node_problems
-from swarmd.store import Committed, Deleted, Event, Select, Store, Updated, Watcher, WriteTx
+from swarmd.store import Committed, Deleted, Event, ReadTx, Select, Store, Updated, Watcher, WriteTx
 from workers.manager.common import cluster_settings
 from workers.manager.common.guard import Guard, SkippedError
 from workers.manager.common.loop import Deadlines
@@ -37,7 +36,7 @@ from workers.manager.reports.states import StateCache
 
 log = get_logger(__name__)
 
-_POLL_SECONDS: Final = 2.0  # only while a service is recovering or an alert is being grouped
+_POLL_SECONDS: Final = 2.0  # only while a service is recovering
 _MIN_PAUSE_SECONDS: Final = 0.2
 _PAUSE_FACTOR: Final = 20  # limits the scans of large services to 5% of the leader's time
 _RETRY_SECONDS: Final = 10.0
@@ -52,7 +51,9 @@ class AlertMonitor:
         self._clock = clock
         self._rng = rng
         self._guard = Guard("AlertMonitor", store)
-        self._news: dict[str, list[Observation]] = defaultdict(list)
+        self._news: list[Observation] = []
+        self._changing: set[str] = set()
+        """The topics whose news is not stored yet."""
         self._services_to_check: set[str] = set()
         self._changed = asyncio.Event()
         self._states = StateCache(store)
@@ -110,8 +111,7 @@ class AlertMonitor:
                 self._observe(detection.observe_run(service, since))
                 if times.seconds(service.meta.updated_at) > since:
                     self._observe(detection.observe_status(service))
-                if self._reports_exits(service.id):
-                    self._observe(outages.observe_missed_exit(tx, service, since))
+                self._observe_crashes(outages.observe_missed_exit(tx, service, since))
         for domain in tx.domains.find():
             with self._guard:
                 self._observe(detection.observe_domain(tx, domain))
@@ -158,13 +158,13 @@ class AlertMonitor:
 
     def _observe_exits(self, event: Any) -> None:
         service = self._store.view().services.get(event.object.service_id)
-        if isinstance(event, Updated) and service and self._reports_exits(service.id):
-            self._observe(outages.observe_local_exits(event.object, event.old, service))
+        if isinstance(event, Updated) and service:
+            self._observe_crashes(outages.observe_local_exits(event.object, event.old, service))
             if _is_crash(event):
-                self._observe([outages.observe_exit(event.object, service)])
+                self._observe_crashes([outages.observe_exit(event.object, service)])
 
-    def _reports_exits(self, service_id: str) -> bool:
-        return self._active_event(service_id) != "service.crash-loop"
+    def _observe_crashes(self, crashes: Iterable[Observation]) -> None:
+        self._observe(item for item in crashes if self._reported(item) != "service.crash-loop")
 
     def _observe_node(self, node: api.Node, old: api.Node | None = None) -> None:
         tx = self._store.view()
@@ -206,15 +206,20 @@ class AlertMonitor:
         if self._rolls.take(now) and (roll := abandoned_rolls.find(tx)):
             self._observe([detection.observe_roll(roll)])
 
-    def _active_event(self, service_id: str) -> str:
-        topic = self._store.view().alerts.get(f"{detection.HEALTH}/{service_id}")
-        return topic.latest.event if topic and not topic.latest.resolved else ""
+    def _reported(self, observation: Observation) -> str:
+        """Return the event of the current problem of the observation's service and release."""
+        topic = self._store.view().alerts.get(f"{detection.HEALTH}/{observation.alert.service_id}")
+        is_current = (
+            topic and not topic.latest.resolved and grouping.has_release(topic, observation)
+        )
+        return topic.latest.event if topic and is_current else ""
 
     def _observe(self, observations: Iterable[Observation]) -> None:
         for observation in observations:
             stored = self._store.view().alerts.get(observation.topic)
-            if observation.topic in self._news or grouping.is_news(stored, observation):
-                self._news[observation.topic].append(observation)
+            if observation.topic in self._changing or grouping.is_news(stored, observation):
+                self._news.append(observation)
+                self._changing.add(observation.topic)
 
     async def _write_loop(self) -> None:
         while True:
@@ -236,11 +241,17 @@ class AlertMonitor:
                 self._awaited_managers,
                 self._rolls,
             )
-            first = min(filter(None, (deadlines.first for deadlines in timers)), default=None)
-            seconds = None if first is None else max(0.0, first - self._clock.monotonic())
-            if any(topic.unsent for topic in self._store.view().alerts.find()):
-                seconds = _POLL_SECONDS
-            await wait_event(self._changed, self._clock, seconds)
+            firsts = filter(None, (deadlines.first for deadlines in timers))
+            waits = [max(0.0, first - self._clock.monotonic()) for first in firsts]
+            waits += (max(seconds, _POLL_SECONDS) for seconds in self._held().values())
+            await wait_event(self._changed, self._clock, min(waits, default=None))
+
+    def _held(self) -> dict[str, float]:
+        """Return the seconds until each held alert is due, by topic."""
+        tx, now = self._store.view(), self._clock.now()
+        interval = cluster_settings.read(tx).alert_interval
+        held = (topic for topic in tx.alerts.find() if topic.unsent)
+        return {topic.id: grouping.seconds_held(topic, now, interval) for topic in held}
 
     async def _check_services(self) -> None:
         self._services_to_check.update(self._rechecks.take(self._clock.monotonic()))
@@ -254,12 +265,12 @@ class AlertMonitor:
     def _check(self, summary: Summary) -> None:
         tx, now, monotonic = self._store.view(), self._clock.now(), self._clock.monotonic()
         service_id = summary.service.id
-        seconds = self._timers[service_id].update(summary, monotonic)
-        is_active = bool(self._active_event(service_id))
-        stable = min(task_restarts.STABLE_SECONDS, cluster_settings.read(tx).alert_interval)
-        found = outages.observe_state(
-            summary, is_down=seconds <= 0 and not is_active, stable_at=now - stable
-        )
+        topic = tx.alerts.get(f"{detection.HEALTH}/{service_id}")
+        is_active = topic is not None and not topic.latest.resolved
+        seconds = self._timers[service_id].update(summary, monotonic, is_reported=is_active)
+        found = outages.observe_state(summary, is_down=seconds <= 0, stable_at=_stable_at(tx, now))
+        if found and found.alert.event == "service.down" and self._reported(found):
+            found = None
         self._observe([*outages.observe_job(summary), *filter(None, [found])])
         waits = [seconds if seconds > 0 else math.inf, summary.expires_at - now]
         if is_active and not found and seconds == math.inf and summary.running:
@@ -270,61 +281,58 @@ class AlertMonitor:
     async def _write(self) -> SwarmError | None:
         """Store the news and queue the alerts that are due. Return the first error."""
         tx, now = self._store.view(), self._clock.now()
-        interval = cluster_settings.read(tx).alert_interval
-        # The topics stay in `_news` during the write, so that `_observe` misses no recovery.
-        news = dict(self._news)
-        self._news.update({topic_id: [] for topic_id in news})
+        observations, self._news = self._news, []
+        stored: dict[str, list[str]] = {}
+        due = [topic_id for topic_id, seconds in self._held().items() if seconds == 0]
         for topic in tx.alerts.find():
+            stored.setdefault(grouping.subject_of(topic.id), []).append(topic.id)
             if detection.is_orphaned(tx, topic):
-                news.setdefault(topic.id, []).extend(detection.observe_removal(tx, topic))
-            elif grouping.is_due(topic, now, interval):
-                news.setdefault(topic.id, [])
+                observations += detection.observe_removal(tx, topic)
+                due.append(topic.id)
+        news: dict[str, list[Observation]] = {grouping.subject_of(key): [] for key in due}
+        for observation in observations:
+            news.setdefault(grouping.subject_of(observation.topic), []).append(observation)
         # The alerts of one commit are sent in the order of their IDs.
         new_ids = sorted(ids.new_id(self._rng) for _ in news)
         results = await self._guard.batch(
             [
-                partial(_update_topic, topic_id, news[topic_id], now, new_id)
-                for topic_id, new_id in zip(news, new_ids, strict=True)
+                partial(_update_subject, stored.get(subject, ()), news[subject], now, new_id)
+                for subject, new_id in zip(news, new_ids, strict=True)
             ]
         )
-        for topic_id in [topic_id for topic_id, later in self._news.items() if not later]:
-            del self._news[topic_id]
+        # Only now, so that `_observe` misses no recovery during the write.
+        self._changing = {observation.topic for observation in self._news}
         await delivery.trim(self._store)
         errors = (result for result in results if isinstance(result, SwarmError))
         return next((error for error in errors if not isinstance(error, SkippedError)), None)
 
 
-def _update_topic(
-    topic_id: str, observations: Sequence[Observation], now: float, new_id: str, tx: WriteTx
+def _update_subject(
+    topic_ids: Iterable[str], news: Sequence[Observation], now: float, new_id: str, tx: WriteTx
 ) -> None:
-    old = tx.alerts.get(topic_id)
-    topic = AlertTopic(id=topic_id) if old is None else tx.alerts.copy(topic_id)
-    interval = cluster_settings.read(tx).alert_interval
-    if not observations and _is_overtaken(tx, topic):
-        topic.unsent.clear()
-    for number, observation in enumerate(observations or [None]):
-        if observation is not None:
-            grouping.record(topic, observation, now)
-        if grouping.is_due(topic, now, interval):
-            alert = grouping.take(topic, now)
-            alert.id = f"{new_id}-{number}"
-            for target in delivery.targets(tx):
-                delivery_id = f"{new_id}-{number:06}-{target}"
-                tx.deliveries.create(
-                    AlertDelivery(id=delivery_id, target=target, alert=alert, topic=topic_id)
-                )
-    if detection.is_orphaned(tx, topic):
-        _delete_topic(tx, topic_id)
-    elif topic.occurrence and topic != old:
-        (tx.alerts.create if old is None else tx.alerts.update)(topic)
+    subject = grouping.Subject(
+        {topic_id: tx.alerts.copy(topic_id) for topic_id in topic_ids},
+        cluster_settings.read(tx).alert_interval,
+        partial(outages.is_back, tx, now, _stable_at(tx, now)),
+    )
+    sent = list(subject.advance(news, now))
+    for topic in [item for item in subject.topics.values() if detection.is_orphaned(tx, item)]:
+        sent += subject.send(topic, now)
+        _delete_topic(tx, subject.topics.pop(topic.id).id)
+    for topic in subject.topics.values():
+        if topic.occurrence and topic != (old := tx.alerts.get(topic.id)):
+            (tx.alerts.create if old is None else tx.alerts.update)(topic)
+    for number, (topic_id, alert) in enumerate(sent):
+        alert.id = f"{new_id}-{number}"
+        for target in delivery.targets(tx):
+            delivery_id = f"{new_id}-{number:06}-{target}"
+            tx.deliveries.create(
+                AlertDelivery(id=delivery_id, target=target, alert=alert, topic=topic_id)
+            )
 
 
-def _is_overtaken(tx: WriteTx, topic: AlertTopic) -> bool:
-    """Return whether delayed crashes precede the last alert about their service's state."""
-    state = tx.alerts.get(f"{detection.HEALTH}/{topic.latest.service_id}")
-    if topic.latest.event != "service.exited" or state is None:
-        return False
-    return times.seconds(state.latest.at) >= times.seconds(topic.latest.at)
+def _stable_at(tx: ReadTx, now: float) -> float:
+    return now - min(task_restarts.STABLE_SECONDS, cluster_settings.read(tx).alert_interval)
 
 
 def _delete_topic(tx: WriteTx, topic_id: str) -> None:

@@ -1,11 +1,14 @@
 """The documented fields of an alert, from which every format is built."""
 
 from dataclasses import dataclass
+from typing import Final
 
 from swarmd.api import times
 from swarmd.api.protos.alerts_pb2 import Alert
 from swarmd.store import ReadTx, get_cluster
 from workers.manager.reports.alerts.text import format_time, sanitize, single_line
+
+_LATE_SECONDS: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,8 +37,11 @@ class Notice:
         return self.status == "resolved"
 
 
-def of(tx: ReadTx, alert: Alert, topic: str = "") -> Notice:
-    """Return the notice for an alert."""
+def of(tx: ReadTx, alert: Alert, topic: str = "", now: float = 0.0) -> Notice:
+    """Return the notice for an alert. If it is late at `now`, its text begins with its time."""
+    at = alert.at.seconds if times.is_valid(alert.at) else 0
+    is_late = now - at > _LATE_SECONDS and alert.event != "service.exited"  # That has its time.
+    when = f"at {format_time(at)}, " if is_late else ""
     cluster = get_cluster(tx)
     repeats = f" ({alert.count} times)" if alert.count > 1 else ""
     return Notice(
@@ -43,8 +49,8 @@ def of(tx: ReadTx, alert: Alert, topic: str = "") -> Notice:
         event=single_line(alert.event),
         status="resolved" if alert.resolved else "firing",
         severity=single_line(alert.severity),
-        time=format_time(alert.at.seconds if times.is_valid(alert.at) else 0),
-        text=single_line(sanitize(alert.message) + repeats),
+        time=format_time(at),
+        text=single_line(when + sanitize(alert.message) + repeats),
         count=alert.count,
         cluster_id=single_line(cluster.id if cluster else ""),
         service=single_line(alert.service_name),

@@ -6,12 +6,14 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from swarmd import api
-from swarmd.api import services, tasks, times
+from swarmd.api import nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition
+from swarmd.api.protos.alerts_pb2 import Alert
 from swarmd.rules.replicas import failures, slots
 from swarmd.rules.replicas.state import PROBLEMS, STALL_SECONDS, WORKING, Cause, Replica, State
 from swarmd.rules.replicas.summary import Summary
 from swarmd.store import ReadTx, by
+from workers.manager.common.facts import facts_of
 from workers.manager.reports.alerts.detection import (
     HEALTH,
     RESOLVED,
@@ -19,6 +21,7 @@ from workers.manager.reports.alerts.detection import (
     about,
     job_failure,
     observation,
+    release_of,
 )
 from workers.manager.reports.alerts.text import format_time
 from workers.manager.reports.journal import local_exits
@@ -29,9 +32,15 @@ _NEEDS_NODE: Final = frozenset({State.PENDING, State.UNREACHABLE, State.OVERDUE}
 
 def observe_exit(task: api.Task, service: api.Service) -> Observation:
     """Return the warning for a task that has crashed."""
-    moment = format_time(tasks.since(task))
-    message = f"at {moment}, task {tasks.name(task)}{failures.describe(task.status.err)}"
-    return observation(f"exit/{service.id}", task.id, about(service), "service.exited", message)
+    return _exit(task, service, task.id, format_time(tasks.since(task)), task.status.err)
+
+
+def _exit(
+    task: api.Task, service: api.Service, occurrence: str, when: str, err: str
+) -> Observation:
+    message = f"at {when}, task {tasks.name(task)}{failures.describe(err)}"
+    topic, alert, release = f"exit/{service.id}", about(service), release_of(task)
+    return observation(topic, occurrence, alert, "service.exited", message, release=release)
 
 
 def observe_local_exits(
@@ -40,12 +49,8 @@ def observe_local_exits(
     """Yield a warning for each crash after which the node has restarted the task itself."""
     for ended in local_exits.find_new(new, old):
         if failures.has_crashed(local_exits.as_task(new, ended)):
-            message = (
-                f"at {format_time(ended.at)}, while no manager was reachable, task"
-                f" {tasks.name(new)}{failures.describe(ended.err)}"
-            )
-            topic, occurrence = f"exit/{service.id}", f"{new.id} {ended.at}"
-            yield observation(topic, occurrence, about(service), "service.exited", message)
+            when = f"{format_time(ended.at)}, while no manager was reachable"
+            yield _exit(new, service, f"{new.id} {ended.at}", when, ended.err)
 
 
 def observe_missed_exit(tx: ReadTx, service: api.Service, since: float) -> Iterator[Observation]:
@@ -71,10 +76,13 @@ class Timers:
     """When each part of a service that is not working has to be reported, in monotonic time."""
 
     _deadlines: dict[tuple[object, float], float] = field(default_factory=dict)
+    _release: str = ""
 
-    def update(self, summary: Summary, now: float) -> float:
+    def update(self, summary: Summary, now: float, *, is_reported: bool) -> float:
         """Start and cancel timers, and return the seconds until the first one expires."""
-        known = self._deadlines
+        previous, self._release = self._release, release_of(summary.service)
+        # A release that follows an alert gets its own time to start.
+        known = {} if is_reported and previous != self._release else self._deadlines
         self._deadlines = {key: known.get(key, now + key[1]) for key in _delays(summary)}
         return min(self._deadlines.values(), default=math.inf) - now
 
@@ -110,9 +118,13 @@ def observe_job(summary: Summary) -> Iterator[Observation]:
 def observe_state(summary: Summary, *, is_down: bool, stable_at: float) -> Observation | None:
     """Return the service's problem or its end. A recovery needs tasks older than `stable_at`."""
 
-    def report(event: str, occurrence: str, text: str) -> Observation:
+    def report(
+        event: str, occurrence: str, text: str, replica: Replica | None = None
+    ) -> Observation:
         topic, message = f"{HEALTH}/{summary.service.id}", f"service {summary.name} {text}"
-        return observation(topic, occurrence, about(summary.service), f"service.{event}", message)
+        alert = about(summary.service)
+        release = release_of(replica.task if replica else summary.service)
+        return observation(topic, occurrence, alert, f"service.{event}", message, release=release)
 
     def having(cause: Cause) -> list[Replica]:
         candidates = () if services.is_job(summary.service) else summary.not_working
@@ -122,20 +134,21 @@ def observe_state(summary: Summary, *, is_down: bool, stable_at: float) -> Obser
         return report("stopped", RESOLVED, "was stopped")
     if looping := having(Cause.CRASH_LOOP):
         version = max(item.slot.newest.spec_version.index for item in summary.replicas)
-        return report("crash-loop", f"loop {version}", f"is crash-looping: {_describe(looping[0])}")
+        text = f"is crash-looping: {_describe(looping[0])}"
+        return report("crash-loop", f"loop {version}", text, looping[0])
     if failed := having(Cause.NOT_RESTARTED):
         last = max(failed, key=lambda item: tasks.since(item.task))
-        return report("failed", last.task.id, f"has a failed replica: {_describe(last)}")
+        return report("failed", last.task.id, f"has a failed replica: {_describe(last)}", last)
     if unhealthy := having(Cause.WITHDRAWN):
         count = f"{len(unhealthy)} of {len(summary.replicas)}"
-        return report(
-            "unhealthy", "unhealthy", f"has {count} replicas unhealthy: {_describe(unhealthy[0])}"
-        )
+        text = f"has {count} replicas unhealthy: {_describe(unhealthy[0])}"
+        return report("unhealthy", "unhealthy", text, unhealthy[0])
     if is_down:
-        text = f"is {summary.state}: {summary.reason}"
-        if summary.not_working and summary.state is not State.OVERDUE:
-            text = f"is {summary.not_working[0].state}: {_describe(summary.not_working[0])}"
-        return report("down", "down", text)
+        worst = None if summary.state is State.OVERDUE else next(iter(summary.not_working), None)
+        text = (
+            f"{worst.state}: {_describe(worst)}" if worst else f"{summary.state}: {summary.reason}"
+        )
+        return report("down", "down", f"is {text}", worst)
     is_working = not summary.not_working and summary.state in (
         *WORKING,
         State.PAUSED,
@@ -145,7 +158,20 @@ def observe_state(summary: Summary, *, is_down: bool, stable_at: float) -> Obser
     return report("recovered", RESOLVED, "has recovered") if has_recovered else None
 
 
+def is_back(tx: ReadTx, now: float, stable_at: float, alert: Alert) -> bool:
+    """Return whether the alert is a recovery that the store no longer confirms."""
+    if alert.event == "service.recovered" and (service := tx.services.get(alert.service_id)):
+        summary = Summary(facts_of(tx, service, now))
+        is_stable = all(_is_stable(item, stable_at) for item in summary.replicas)
+        return any(_delays(summary)) or not is_stable
+    node = tx.nodes.get(alert.node_id)
+    return alert.resolved and node is not None and not nodes.is_ready(node)
+
+
 def _is_stable(replica: Replica, stable_at: float) -> bool:
+    node = replica.slot.facts.nodes.get(replica.task.node_id)
+    if replica.is_serving and node and not nodes.is_ready(node):
+        return False  # Its status is the last one before the node went silent.
     if not replica.is_serving or tasks.since(replica.task) <= stable_at:
         return True
     failure = failures.last(replica.task)

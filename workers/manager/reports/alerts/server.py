@@ -83,7 +83,7 @@ class AlertsApi(AlertsServicer):
 
     async def _test(self, target: Target, notice: Notice) -> AlertTarget:
         try:
-            await target.send(notice, self._clock.now())
+            await target.send([notice], self._clock.now())
         except DeliveryError as error:
             return AlertTarget(name=target.name, error=str(error))
         return AlertTarget(name=target.name)

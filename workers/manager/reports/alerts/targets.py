@@ -60,12 +60,12 @@ class DeliveryError(SwarmError):
         self.retry_after = retry_after
 
 
-async def post(url: str, message: Message) -> None:
-    """Send the alert in a POST request, or raise DeliveryError. Redirects are not followed."""
+async def post(url: str, message: Message) -> float:
+    """Send the alert and return the seconds to wait before the next, or raise DeliveryError."""
     from workers.manager.reports.alerts import http_client  # noqa: PLC0415 - deferred for startup time
 
     try:
-        refusal = await http_client.post(
+        response = await http_client.post(
             urlsplit(url), message.headers, message.body, WEBHOOK_SECONDS
         )
     except TimeoutError as error:
@@ -74,13 +74,13 @@ async def post(url: str, message: Message) -> None:
         raise DeliveryError(f"connection failed: {_describe(error)}") from error
     except http_client.ProtocolError as error:
         raise DeliveryError("the server did not send a valid HTTP response") from error
-    if refusal is None:
-        return
-    status = refusal.status
-    text = f"HTTP status {status}" + (f": {refusal.reason}" if refusal.reason else "")
+    status, seconds = response.status, min(response.wait_seconds, _MAX_RETRY_AFTER_SECONDS)
+    if status < HTTPStatus.MULTIPLE_CHOICES:
+        return seconds
+    text = f"HTTP status {status}" + (f": {response.reason}" if response.reason else "")
     if status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in _TEMPORARY:
-        raise DeliveryError(text, retry_after=min(refusal.retry_after, _MAX_RETRY_AFTER_SECONDS))
-    raise DeliveryError(text, _REJECTED_ATTEMPTS, http_status=status)
+        raise DeliveryError(text, retry_after=seconds)
+    raise DeliveryError(text, _REJECTED_ATTEMPTS, http_status=status, retry_after=seconds)
 
 
 def _describe(error: OSError) -> str:
@@ -139,7 +139,7 @@ def _start(command: str, message: Message) -> subprocess.Popen[bytes]:
         )
 
 
-SENDERS: Final[Mapping[str, Callable[[str, Message], Awaitable[None]]]] = {
+SENDERS: Final[Mapping[str, Callable[[str, Message], Awaitable[float | None]]]] = {
     "webhook": post,
     "command": run_command,
 }

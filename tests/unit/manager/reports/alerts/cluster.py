@@ -7,6 +7,7 @@ from random import Random
 
 from swarmd import api
 from swarmd.api import times
+from swarmd.rules import labels
 from swarmd.store import Store, WriteTx
 from tests.fakes.clock import FakeClock
 from tests.support.objects import builders
@@ -34,6 +35,7 @@ class Cluster:
         self.sent: list[dict] = []
         self.error: targets.DeliveryError | None = None
         self.attempts = 0
+        self.requests: list[tuple[float, targets.Message]] = []
         self._rng = Random(1)
         self._leader: asyncio.Task[None] | None = None
 
@@ -41,7 +43,9 @@ class Cluster:
         self.attempts += 1
         if self.error:
             raise self.error
-        self.sent.append(json.loads(message.body))
+        self.requests.append((self.clock.now(), message))
+        if "Content-Type" not in message.headers:
+            self.sent.append(json.loads(message.body))
 
     @property
     def events(self) -> list[str]:
@@ -96,6 +100,13 @@ async def new_service(cluster: Cluster, **arguments) -> api.Service:
     service = builders.service("web", **arguments)
     await add(cluster.store, service)
     return service
+
+
+async def new_job(cluster: Cluster, name: str = "backup") -> api.Service:
+    job = builders.service(name, labels={labels.CRON: "@hourly"})
+    job.spec.replicated_job.total_completions = job.spec.replicated_job.max_concurrent = 1
+    await add(cluster.store, job)
+    return job
 
 
 async def new_node(cluster: Cluster) -> api.Node:

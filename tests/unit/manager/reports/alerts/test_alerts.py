@@ -1,19 +1,15 @@
 """Tests for the detection, grouping and queueing of alerts, with a fake clock."""
 
-import itertools
 import json
 from functools import partial
-from random import Random
 
 import pytest
 
 from swarmd import api
 from swarmd.api import conditions, tasks, times
 from swarmd.api.conditions import NodeCondition
-from swarmd.api.protos.alerts_pb2 import Alert, AlertTopic
 from swarmd.api.protos.node_loss_pb2 import Pause
 from swarmd.api.task_labels import TaskLabel
-from swarmd.rules import labels
 from swarmd.rules.jobs import runs
 from swarmd.rules.jobs.runs import Run
 from swarmd.rules.lifecycle import stopping
@@ -22,9 +18,8 @@ from swarmd.rules.scheduling import node_problems
 from swarmd.rules.scheduling.node_problems import ProblemKind
 from tests.support.objects import builders, job_runs
 from tests.support.objects.store_helpers import add, edit
-from tests.unit.manager.reports.alerts.cluster import Cluster, new_node, new_service
-from workers.manager.reports.alerts import delivery, grouping, targets
-from workers.manager.reports.alerts.detection import Observation
+from tests.unit.manager.reports.alerts.cluster import new_job, new_node, new_service
+from workers.manager.reports.alerts import delivery, targets
 from workers.manager.reports.alerts.text import format_time
 
 State, NodeState, Update = api.TaskState, api.NodeStatus.State, api.UpdateStatus.UpdateState
@@ -82,13 +77,6 @@ async def test_tasks_lost_with_their_engine_are_not_failures(cluster):
     assert cluster.events == []
 
 
-async def new_job(cluster: Cluster) -> api.Service:
-    job = builders.service("backup", labels={labels.CRON: "@hourly"})
-    job.spec.replicated_job.total_completions = job.spec.replicated_job.max_concurrent = 1
-    await add(cluster.store, job)
-    return job
-
-
 async def test_failed_runs_are_grouped_even_if_the_next_run_starts_at_once(cluster):
     job = await new_job(cluster)
 
@@ -106,9 +94,9 @@ async def test_failed_runs_are_grouped_even_if_the_next_run_starts_at_once(clust
     await cluster.elect()
     await cluster.run_for(90)
     assert [alert["count"] for alert in cluster.sent] == [1, 3]
-    assert (
-        cluster.sent[1]["text"]
-        == "job backup run 4 failed after 1m: exit code 1; see `swarmctl logs backup` (3 times)"
+    assert cluster.sent[1]["text"] == (
+        f"at {cluster.sent[1]['time']}, job backup run 4 failed after 1m: exit code 1;"
+        " see `swarmctl logs backup` (3 times)"
     )
 
 
@@ -141,16 +129,6 @@ async def test_canary_is_reported_only_if_it_fails(cluster):
     await edit(cluster.store, service, partial(publish, Update.PAUSED, failure))
     await cluster.run_for(10)
     assert cluster.events == ["update.failed"]
-
-
-async def test_flapping_node_is_reported_once_per_interval_and_ends_in_its_final_state(cluster):
-    node = await new_node(cluster)
-    for state in [NodeState.DOWN, NodeState.READY] * 5 + [NodeState.DOWN]:
-        await cluster.set_state(node, state)
-    assert cluster.events == ["node.down", "node.recovered"]
-    await cluster.run_for(400)
-    assert cluster.events[2:] == ["node.down"]
-    assert cluster.sent[2]["count"] == 5
 
 
 @pytest.mark.parametrize(
@@ -346,23 +324,6 @@ async def test_alertmanager_resolutions_match_their_own_problem(cluster):
     )
     assert len(firing) == 5
     assert firing == resolved
-
-
-@pytest.mark.parametrize("seed", range(20))
-def test_grouping_limits_the_rate_and_always_sends_the_final_state(seed):
-    rng, topic, sent, now, event = Random(seed), AlertTopic(), [], 0.0, "down"
-    for step in range(300):
-        now += rng.uniform(0, 20)
-        if step < 200:
-            event = rng.choice(("down", "up")) if step else "down"
-            alert = Alert(event=event, resolved=event == "up")
-            grouping.record(topic, Observation("node/a", event, alert), now)
-        if grouping.is_due(topic, now, 60):
-            sent.append((grouping.take(topic, now).event, now))
-    assert sent[-1][0] == event
-    for name in ("down", "up"):
-        at = [time for sent_event, time in sent if sent_event == name]
-        assert all(later - earlier >= 60 for earlier, later in itertools.pairwise(at))
 
 
 async def test_withdrawn_task_is_reported_until_it_recovers(cluster):

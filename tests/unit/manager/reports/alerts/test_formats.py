@@ -24,7 +24,7 @@ async def encode(name: str, topic: str = "", **values) -> Message:
     async with Store(MemoryBackend(), FakeClock()) as store:
         alert = Alert(**{"severity": default_severity(values.get("event", ""))} | values)
         notice = notices.of(store.view(), alert, topic)
-    return formats.FORMATS[AlertFormat(name)].encode(notice, NOW)
+    return formats.FORMATS[AlertFormat(name)].encode([notice], NOW)
 
 
 async def test_default_format_is_the_documented_object():

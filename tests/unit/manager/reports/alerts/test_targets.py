@@ -46,6 +46,35 @@ async def test_rate_limit_reports_its_reason_and_delay(header, seconds):
     assert error.value.retry_after == seconds
 
 
+SPENT = {"X-RateLimit-Remaining": "0", "X-RateLimit-Reset-After": "1.5"}
+
+
+@pytest.mark.parametrize(
+    ("path", "headers", "seconds"),
+    [
+        ("api/webhooks/1/t?wait=true", {"Retry-After": "2500"}, 2.5),
+        ("api/v6/webhooks/1/t/slack", {"Retry-After": "2500"}, 2.5),
+        ("api/v10/webhooks/1/t", {"Retry-After": "3"}, 3),
+        ("api/webhooks/1/t", {"Retry-After": "2", **SPENT}, 1.5),
+        ("hook", {"Retry-After": "Fri, 31 Dec 2100 23:59:59 GMT"}, 3600),
+        ("hook", {"Retry-After": "Fri, 31 Dec 1999 23:59:59 GMT"}, 0),
+    ],
+)
+async def test_delay_has_the_unit_of_the_receiver(path, headers, seconds):
+    with webhook() as server:
+        server.status, server.headers = 429, headers
+        with pytest.raises(DeliveryError) as error:
+            await post(f"http://{server.address}/{path}", MESSAGE)
+    assert error.value.retry_after == seconds
+
+
+@pytest.mark.parametrize(("remaining", "seconds"), [("0", 1.5), ("1", 0)])
+async def test_last_allowed_request_reports_the_delay_before_the_next(remaining, seconds):
+    with webhook() as server:
+        server.headers = SPENT | {"X-RateLimit-Remaining": remaining}
+        assert await post(f"http://{server.address}/api/v10/webhooks/1/t", MESSAGE) == seconds
+
+
 @pytest.mark.parametrize(
     ("rest", "reason"),
     [
@@ -138,5 +167,5 @@ async def test_stored_alert_with_any_content_reaches_the_command(tmp_path):
     async with Store(MemoryBackend(), FakeClock()) as store:
         notice = notices.of(store.view(), alert)
     command = f'echo "$SWARMD_ALERT_NODE ${{#SWARMD_ALERT_SERVICE}}" >{tmp_path}/out'
-    await Target("command", command, AlertFormat.JSON).send(notice, 0)
+    await Target("command", command, AlertFormat.JSON).send([notice], 0)
     assert "w x 4096\n" == (tmp_path / "out").read_text()
