@@ -89,7 +89,7 @@ def test_exit_without_a_manager_is_reported_with_its_cause(node, receiver):
     finally:
         os.kill(parent, signal.SIGCONT)
     wait(lambda: receiver.events("bot") == ["service.exited"], "the alert", 60)
-    assert "while no manager was reachable" in receiver.accepted[-1]["text"]
+    assert "while swarmd could not report it" in receiver.accepted[-1]["text"]
     assert abs(event_age(node, "bot", "crashed .*exit 137", killed_at)) <= 1
 
 

@@ -91,7 +91,7 @@ def test_failing_agent_leaves_the_manager_running_and_alerts(host, receiver, lin
             assert "missing_library" in host.swarmd("restart").stderr
         manager = host.worker_pid("manager")
         wait(lambda: event in receiver.events(), "the alert")
-        assert any("agent" in alert["text"] for alert in receiver.accepted)
+        assert any("a part of swarmd" in alert["text"] for alert in receiver.accepted)
         assert host.swarmd("status", "--check").returncode == 4
         os.kill(crashed, signal.SIGKILL)
     wait_replaced(host, "bot", [crashed])

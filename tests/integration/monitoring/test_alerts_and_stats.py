@@ -160,4 +160,4 @@ def test_stats_and_metrics_cover_child_processes_on_a_worker(manager, worker):
 def test_stopped_node_is_reported(manager, worker, receiver):
     os.kill(worker.pid, signal.SIGTERM)
     wait(lambda: "node.down" in receiver.events(), "the alert", 120)
-    assert "node second is down" in ctl(manager, "alert", "ls")
+    assert "server second is down" in ctl(manager, "alert", "ls")

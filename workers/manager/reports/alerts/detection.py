@@ -17,8 +17,8 @@ from swarmd.rules.lifecycle import node_loss
 from swarmd.rules.releases import revisions
 from swarmd.rules.scheduling import node_problems
 from swarmd.rules.scheduling.node_problems import ProblemKind
-from swarmd.store import ReadTx
-from workers.manager.reports.alerts.text import format_time, sanitize
+from swarmd.store import ReadTx, by
+from workers.manager.reports.alerts.text import format_time, plain, sanitize
 from workers.manager.reports.condition.abandoned_rolls import UnfinishedRoll
 
 HEALTH: Final = "service"
@@ -30,7 +30,8 @@ DOMAIN: Final = "domain-"
 """The prefix of the names of the topics for certificates."""
 AGENT_SECONDS: Final = 40.0
 """How long a node may wait for its agent or manager without an alert."""
-_NO_AGENT: Final = "its agent is not running, so nothing restarts its programs; see `swarmd status`"
+_NO_AGENT: Final = "a part of swarmd is down, so nothing restarts programs; see `swarmd status`"
+_PROBLEM_NAMES: Final = {ProblemKind.TASKS: "program", ProblemKind.AGENT: "housekeeping"}
 _REMINDER_DAYS: Final = 7
 _MAX_MESSAGE_CHARS: Final = 500
 RESOLVED: Final = "resolved"
@@ -83,8 +84,8 @@ def observe_node(tx: ReadTx, node: api.Node) -> Iterator[Observation]:
     topic, alert = f"node/{node.id}", Alert(node_id=node.id, node_name=name)
     if is_down_as_planned(node):
         if (tx.alerts.get(topic) or AlertTopic()).occurrence != "down":  # else it is overdue
-            reason = "it is rebooting" if nodes.is_rebooting(node) else node.status.message
-            text = f"node {name} is down: {reason}"
+            reason = "it is rebooting" if nodes.is_rebooting(node) else "it was shut down"
+            text = f"server {name} is down: {reason}"
             planned = observation(topic, "planned", alert, "node.down", text)
             planned.alert.severity = WARNING
             yield planned
@@ -94,7 +95,7 @@ def observe_node(tx: ReadTx, node: api.Node) -> Iterator[Observation]:
             reason += f": {_NO_AGENT}"
         yield _node_down(node, reason)
     elif nodes.is_ready(node):
-        yield observation(topic, RESOLVED, alert, "node.recovered", f"node {name} is ready again")
+        yield observation(topic, RESOLVED, alert, "node.recovered", f"server {name} is ready again")
         problems = node_problems.of(node)
         for kind in ProblemKind:
             yield _node_problem(node.id, name, kind, problems.get(kind, ""))
@@ -112,7 +113,7 @@ def missing_node(node: api.Node) -> Observation:
 
 def _node_down(node: api.Node, reason: str) -> Observation:
     name = node.description.hostname or node.id
-    alert, text = Alert(node_id=node.id, node_name=name), f"node {name} is down: {reason}"
+    alert, text = Alert(node_id=node.id, node_name=name), f"server {name} is down: {reason}"
     return observation(f"node/{node.id}", "down", alert, "node.down", text)
 
 
@@ -129,7 +130,7 @@ def observe_outages(
     for occurrence, outage in zip(occurrences, outages, strict=True):
         if occurrence not in known and outage.noticed_at > since:
             alert, text = Alert(node_id=node.id, node_name=name), _describe_outage(tx, outage)
-            yield observation(topic, occurrence, alert, "node.outage", f"node {name} {text}")
+            yield observation(topic, occurrence, alert, "node.outage", f"server {name} {text}")
 
 
 def _describe_outage(tx: ReadTx, outage: api.NodeDescription.Outage) -> str:
@@ -174,21 +175,23 @@ def observe_manager(node: api.Node, *, is_absent: bool) -> Observation:
     name = node.description.hostname or node.id
     topic, alert = f"{MANAGER_PROBLEM}/{node.id}", Alert(node_id=node.id, node_name=name)
     if not is_absent:
-        text = f"node {name} no longer has a manager problem"
+        text = f"server {name} no longer has a manager problem"
         return observation(topic, RESOLVED, alert, "node.problem-resolved", text)
-    text = f"node {name} is degraded: its manager is unreachable; see `swarmd status` on that host"
+    text = (
+        f"server {name} is degraded: its manager is unreachable; see `swarmd status` on that host"
+    )
     return observation(topic, "active", alert, "node.degraded", text)
 
 
 def _node_problem(node_id: str, name: str, kind: ProblemKind, message: str) -> Observation:
     topic, alert = f"{PROBLEM}{kind}/{node_id}", Alert(node_id=node_id, node_name=name)
     if not message:
-        text = f"node {name} no longer has a {kind} problem"
+        text = f"server {name} no longer has a {_PROBLEM_NAMES.get(kind, kind)} problem"
         return observation(topic, RESOLVED, alert, "node.problem-resolved", text)
     event, state = (
         ("node.warning", "has a warning") if kind.is_warning else ("node.degraded", "is degraded")
     )
-    return observation(topic, "active", alert, event, f"node {name} {state}: {message}")
+    return observation(topic, "active", alert, event, f"server {name} {state}: {message}")
 
 
 def is_orphaned(tx: ReadTx, topic: AlertTopic) -> bool:
@@ -213,7 +216,7 @@ def observe_removal(tx: ReadTx, topic: AlertTopic) -> Iterator[Observation]:
     elif kind.startswith(DOMAIN):
         kind = HEALTH
     if kind in (HEALTH, "node", "domain"):
-        message = f"{kind} {name} was removed"
+        message = f"{'server' if kind == 'node' else kind} {name} was removed"
         yield observation(topic.id, RESOLVED, alert, f"{kind}.removed", message)
 
 
@@ -246,15 +249,16 @@ def observe_rescheduling(tx: ReadTx, now: float) -> Observation:
     return observation(topic, RESOLVED, Alert(), "rescheduling.resumed", "rescheduling resumed")
 
 
-def observe_status(service: api.Service) -> Iterator[Observation]:
+def observe_status(tx: ReadTx, service: api.Service) -> Iterator[Observation]:
     """Yield the rollback or failed update that a service's status records."""
     name, status = service.spec.annotations.name, service.update_status
     if runs.is_scheduled(service):
         return
     started = str(times.seconds(status.started_at))
     message = f"service {name}: {status.message}"
-    # Rollbacks from two releases to the same one are not repeats.
-    release = release_of(service) + release_of(api.Service(spec=service.previous_spec))
+    # After a rollback, only the tasks show which release has failed.
+    own = tx.tasks.find(by.service(service.id))
+    release = release_of(max(own, key=lambda task: task.spec_version.index) if own else service)
     if status.state in _ROLLBACK:
         topic = f"rollback/{service.id}"
         yield observation(
@@ -263,6 +267,7 @@ def observe_status(service: api.Service) -> Iterator[Observation]:
     # A canary that waits for promotion is paused too, but not because of a failure.
     if services.update_paused(service) and UpdateCondition.TASK_FAILED.holds(status):
         topic, occurrence = f"update/{service.id}", f"{started} {status.state}"
+        release += f" {status.state}"  # A failed rollback is no repeat of the failed update.
         yield observation(
             topic, occurrence, about(service), "update.failed", message, release=release
         )
@@ -297,7 +302,7 @@ def observation(
 ) -> Observation:
     alert.event, alert.resolved = event, occurrence == RESOLVED
     alert.severity = default_severity(event)
-    alert.message = sanitize(message)[:_MAX_MESSAGE_CHARS]
+    alert.message = plain(sanitize(message))[:_MAX_MESSAGE_CHARS]
     if command := _COMMANDS.get(event):
         alert.message += f"; see `swarmctl {command} {alert.service_name}`"
     return Observation(topic, occurrence, alert, release)

@@ -73,7 +73,11 @@ def _discord(batch: Sequence[Notice], _now: float) -> Message:
 
 
 def _ntfy(batch: Sequence[Notice], _now: float) -> Message:
-    title = quote(batch[0].event) if len(batch) == 1 else f"{len(batch)} alerts"
+    title = (
+        quote(batch[0].event.replace("node.", "server."))
+        if len(batch) == 1
+        else f"{len(batch)} alerts"
+    )
     headers = {
         "Content-Type": "text/plain; charset=utf-8",
         "X-Title": f"swarmd: {title}",

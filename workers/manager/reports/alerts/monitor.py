@@ -110,7 +110,7 @@ class AlertMonitor:
             with self._guard:
                 self._observe(detection.observe_run(service, since))
                 if times.seconds(service.meta.updated_at) > since:
-                    self._observe(detection.observe_status(service))
+                    self._observe(detection.observe_status(tx, service))
                 self._observe_crashes(outages.observe_missed_exit(tx, service, since))
         for domain in tx.domains.find():
             with self._guard:
@@ -151,7 +151,7 @@ class AlertMonitor:
 
     def _observe_service(self, service: api.Service, old: api.Service) -> None:
         if service.update_status != old.update_status:
-            self._observe(detection.observe_status(service))
+            self._observe(detection.observe_status(self._store.view(), service))
         if service.runs != old.runs:
             since = delivery.enabled_at(self._store.view(), self._clock.now())
             self._observe(detection.observe_run(service, since))

@@ -38,7 +38,8 @@ def observe_exit(task: api.Task, service: api.Service) -> Observation:
 def _exit(
     task: api.Task, service: api.Service, occurrence: str, when: str, err: str
 ) -> Observation:
-    message = f"at {when}, task {tasks.name(task)}{failures.describe(err)}"
+    name = service.spec.annotations.name + (f".{task.slot}" if task.slot else "")
+    message = f"at {when}, {name}{failures.describe(err)}"
     topic, alert, release = f"exit/{service.id}", about(service), release_of(task)
     return observation(topic, occurrence, alert, "service.exited", message, release=release)
 
@@ -49,7 +50,7 @@ def observe_local_exits(
     """Yield a warning for each crash after which the node has restarted the task itself."""
     for ended in local_exits.find_new(new, old):
         if failures.has_crashed(local_exits.as_task(new, ended)):
-            when = f"{format_time(ended.at)}, while no manager was reachable"
+            when = f"{format_time(ended.at)}, while swarmd could not report it"
             yield _exit(new, service, f"{new.id} {ended.at}", when, ended.err)
 
 

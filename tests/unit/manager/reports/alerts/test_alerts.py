@@ -364,7 +364,7 @@ async def test_only_an_unexpected_exit_is_reported(cluster, status, desired, exp
     await edit(cluster.store, task, lambda task: task.status.CopyFrom(api.TaskStatus(**status)))
     await cluster.run_for(10)
     moment = format_time(tasks.since(cluster.store.view().tasks.get(task.id)))
-    text = f"at {moment}, task {tasks.name(task)} exited with 3; see `swarmctl logs web`"
+    text = f"at {moment}, web.1 exited with 3; see `swarmctl logs web`"
     assert [alert["text"] for alert in cluster.sent] == [text] * expected
 
 

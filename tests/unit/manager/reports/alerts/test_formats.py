@@ -59,7 +59,7 @@ async def test_chat_formats_quote_the_text():
 async def test_ntfy_receives_plain_text(resolved, tag):
     message = await encode("ntfy", event="node.down", message="café", resolved=resolved)
     assert message.body.decode() == "café"
-    assert (message.headers["X-Title"], message.headers["X-Tags"]) == ("swarmd: node.down", tag)
+    assert (message.headers["X-Title"], message.headers["X-Tags"]) == ("swarmd: server.down", tag)
 
 
 @pytest.mark.parametrize("name", sorted(set(AlertFormat) - {AlertFormat.JSON}))

@@ -30,7 +30,6 @@ async def deploy(cluster, service, **status):
     """Give the service another release, and return its first task."""
 
     def change(stored):
-        stored.previous_spec.CopyFrom(stored.spec)
         stored.spec.task.container.args.append("new")
         stored.spec_version.index += 1
 
@@ -127,13 +126,14 @@ async def test_failed_run_of_a_new_revision_is_sent_at_once(cluster):
 
 
 async def test_rollback_of_each_release_is_sent_at_once(cluster):
-    service = await new_service(cluster, replicas=0)
-    for name in "ab":
-        await edit(
-            cluster.store, service, lambda s, n=name: s.previous_spec.task.container.args.append(n)
-        )
+    service = await new_service(cluster)
+    for version, (name, count) in enumerate((("a", 1), ("b", 2), ("b", 2)), 10):
+        task = builders.task(service, state=State.REJECTED, desired_state=State.SHUTDOWN)
+        task.spec.container.args.append(name)
+        task.spec_version.index = version
+        await add(cluster.store, task)
         await pause(cluster, service, api.UpdateStatus.ROLLBACK_STARTED)
-    assert cluster.events == ["update.rolled-back"] * 2
+        assert cluster.events.count("update.rolled-back") == count
 
 
 # Order
@@ -142,10 +142,10 @@ async def test_rollback_of_each_release_is_sent_at_once(cluster):
 async def test_held_failure_of_a_rollback_precedes_the_recovery(cluster):
     service = await new_service(cluster)
     await cluster.crash(service, 3, uptime=1)
-    await pause(cluster, service, api.UpdateStatus.PAUSED)
-    await pause(cluster, service, api.UpdateStatus.ROLLBACK_PAUSED)
+    for _ in range(2):
+        await pause(cluster, service, api.UpdateStatus.ROLLBACK_PAUSED)
     await cluster.run_for(600, steps=60)
-    assert of_service(cluster)[2:] == ["failed", "rolled-back", "failed", "recovered"]
+    assert of_service(cluster)[2:] == ["rolled-back", "failed"] * 2 + ["recovered"]
 
 
 # Recoveries
