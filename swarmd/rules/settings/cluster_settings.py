@@ -131,7 +131,7 @@ class ClusterSettings:
     )
     alert_interval: float = _setting(
         option_types.DURATION,
-        "Period in which repeats of an alert are grouped into one",
+        "Wait before an alert is repeated; it doubles with each repeat",
         default="5m",
     )
     exec: bool = _setting(
