@@ -63,7 +63,7 @@ PROBE_DIFFERENCES = {
     "`PYTHONUNBUFFERED`": ["variable PYTHONUNBUFFERED"],
     "Open files": ["RLIMIT_NOFILE"],
     "`SIGPIPE` and `SIGXFSZ`": ["ignored signals"],
-    "Session and cgroup": ["leads its session"],
+    "Session, cgroup and `ulimit -x`": ["leads its session"],
 }
 """The observations that each row of the guide's table explains."""
 HOST_STATE = r"""
