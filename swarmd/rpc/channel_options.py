@@ -10,6 +10,7 @@ OPTIONS: Final[list[tuple[str, Any]]] = [
     ("grpc.max_receive_message_length", _NO_LIMIT),
     ("grpc.max_send_message_length", _NO_LIMIT),
     ("grpc.ssl_target_name_override", MANAGER),
+    ("grpc.enable_http_proxy", 0),  # https_proxy is for downloads
     ("grpc.use_local_subchannel_pool", 1),  # closing the channel closes its connection
     ("grpc.keepalive_time_ms", 30_000),
     ("grpc.keepalive_timeout_ms", 20_000),
