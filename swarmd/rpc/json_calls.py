@@ -15,19 +15,18 @@ from typing import Any, Final
 from google.protobuf import descriptor_pool, json_format
 from google.protobuf.message_factory import GetMessageClass
 
-from swarmd.errors import InvalidArgumentError, Status, UnimplementedError
+from swarmd.errors import InvalidArgumentError, ResourceExhaustedError, Status, UnimplementedError
 from swarmd.rpc import headers, origin
-from swarmd.rpc.budgets import UNARY, Account
+from swarmd.rpc.budgets import SMALL_CALL_BYTES, UNARY, Account
 from swarmd.rpc.calls import Call, M
 from swarmd.rpc.http2.connection import Limits
 from swarmd.rpc.http2.frames import ProtocolError
 from swarmd.rpc.http2.stream import Stream
-from swarmd.rpc.limits import NO_RECEIVE_LIMIT
+from swarmd.rpc.limits import MAX_MESSAGE_BYTES, NO_RECEIVE_LIMIT
 from swarmd.rules import json_form
 from swarmd.security.identity import Peer
 
 PREFACE: Final = b"{"
-MAX_REQUEST_BYTES: Final = 256 << 10
 _MAX_METHOD_CHARS: Final = 256
 
 
@@ -61,6 +60,7 @@ class JsonConnection:
     def receive(self, data: bytes) -> None:
         """Start the call once its line is complete. Raise ProtocolError for invalid input."""
         self._buffer += data
+        self._account.add_bytes(len(data))
         try:
             self._check()
             if b"\n" in data:
@@ -70,8 +70,13 @@ class JsonConnection:
             raise
 
     def _check(self) -> None:
-        if len(self._buffer) > MAX_REQUEST_BYTES:
-            raise ProtocolError(f"the request is larger than {MAX_REQUEST_BYTES >> 10} KiB")
+        if len(self._buffer) > MAX_MESSAGE_BYTES:
+            raise ProtocolError(f"the request is larger than {MAX_MESSAGE_BYTES >> 20} MiB")
+        if len(self._buffer) > SMALL_CALL_BYTES:
+            try:
+                self._account.check_bytes(0)
+            except ResourceExhaustedError as error:
+                raise ProtocolError(str(error)) from error
         if not self.writable.is_set() or (self._stream and not self._stream.response_ended):
             raise ProtocolError("the previous call has not ended")
 
@@ -84,8 +89,12 @@ class JsonConnection:
         request = headers.Request(method, None, b"identity", metadata, len(self._buffer))
         call = _JsonCall(self._stream, request, self._peer, self._account)
         call.connection, call.fields = self, line["request"]
-        self._buffer.clear()
+        self._clear_buffer()
         self._start(call)
+
+    def _clear_buffer(self) -> None:
+        self._account.add_bytes(-len(self._buffer))
+        self._buffer.clear()
 
     def respond(self, **fields: Any) -> int:
         """Send a line, and return its size."""
@@ -104,6 +113,7 @@ class JsonConnection:
         self.writable.set()
 
     def close(self) -> None:
+        self._clear_buffer()
         self.writable.set()
         if self._stream is not None:
             self._stream.close()

@@ -9,7 +9,7 @@ import sys
 import psutil
 import pytest
 
-from swarmd.rpc.json_calls import MAX_REQUEST_BYTES
+from swarmd.rpc.limits import MAX_MESSAGE_BYTES
 from tests.support.consistency.quorum import suspend
 from tests.support.manual.advice import follow
 from tests.support.nodes.cluster import RealNode, wait
@@ -224,7 +224,7 @@ def test_roles_apply(node, shell):
         (b'{"method": "/x", "request": {}}\n', "unknown method"),
         (b'{"method": "/docker.swarmkit.v1.Watch/Watch", "request": {}}\n', "needs gRPC"),
         (b'{"method": "/swarmd.v1.Programs/ListPrograms", "request": {"names": 1}}\n', "invalid"),
-        (b"{" + b" " * MAX_REQUEST_BYTES, "larger than 256 KiB"),
+        (b"{" + b" " * MAX_MESSAGE_BYTES, "larger than 4 MiB"),
     ],
     ids=range(6),
 )

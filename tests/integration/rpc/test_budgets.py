@@ -15,13 +15,14 @@ from swarmd.common.clock import SystemClock
 from swarmd.errors import Status
 from swarmd.rpc import acceptor, calls
 from swarmd.rpc.authorize import Authorizer, NodeStatus
-from swarmd.rpc.budgets import BUDGETS, Amounts
+from swarmd.rpc.budgets import BUDGETS, Accounts, Amounts
 from swarmd.rpc.channel import dial_manager
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.forward import encode_caller
 from swarmd.rpc.http2 import frames
+from swarmd.rpc.json_calls import JsonConnection
 from swarmd.rpc.server import make_server
-from swarmd.security.identity import WORKER, Caller
+from swarmd.security.identity import WORKER, Caller, Peer, UnixAccount
 from tests.integration.rpc.probe import CALLERS, NOW, ROOT, SERVER_CERTIFICATES, run_server
 from tests.integration.rpc.raw_client import connect, encode, prefix
 from tests.unit.security.builders import make_certificates
@@ -280,3 +281,16 @@ async def test_follower_reports_invalid_stream_messages_like_the_leader(
         address = f"127.0.0.1:{follower.listen_remote('127.0.0.1:0')}"
         async with run_server(follower), connect(address, NODE) as indirect:
             assert expected == await indirect.status(indirect.call(PUBLISH, prefix(0) + body))
+
+
+def test_incomplete_json_requests_share_the_byte_budget():
+    peer = Peer(None, "", local=True, user="eve", account=UnixAccount("eve"))
+    account, sent = Accounts(lambda _: None).for_peer(peer), []
+    connections = [JsonConnection(sent.append, print, peer, account) for _ in range(17)]
+    for connection in connections[:16]:
+        connection.receive(b" " * 4_000_000)
+    with pytest.raises(frames.ProtocolError, match="64 MiB of buffered messages"):
+        connections[16].receive(b" " * 4_000_000)
+    for connection in connections:
+        connection.close()
+    assert 0 == account.pool.buffered_bytes
