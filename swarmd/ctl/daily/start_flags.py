@@ -9,6 +9,7 @@ from google.protobuf import json_format
 
 from swarmd import api
 from swarmd.common.environment import UNBUFFERED
+from swarmd.common.text import is_unicode
 from swarmd.ctl.client.artifacts import resolve_artifact_flags
 from swarmd.ctl.client.connection import connect, reporting_call_errors
 from swarmd.ctl.commands.service import change
@@ -105,6 +106,7 @@ class StartFlags:
         """The PATH that the flags set, if any."""
         return self._variables.get("PATH") or (self._from_files or {}).get("PATH")
 
+    @reporting_call_errors()
     def apply(self, fields: Spec, settings: Settings, *, is_new: bool) -> Spec:
         """Return the spec with the flags. Variables and labels are added, and lists replaced."""
         base = json_format.ParseDict(dict(self._with_variables(fields)), api.ServiceSpec())
@@ -125,8 +127,7 @@ class StartFlags:
         is_new_calendar = spec_defaults.has_calendar(spec) and not spec_defaults.has_calendar(base)
         if is_new_calendar and not spec_defaults.TIME_ZONE.read(spec):
             raise click.UsageError("This server's time zone has no name: add --schedule-timezone.")
-        with reporting_call_errors():
-            asyncio.run(_resolve(settings, spec, None if is_new else base, flags, self._env_files))
+        asyncio.run(_resolve(settings, spec, None if is_new else base, flags, self._env_files))
         has_default_zone = is_new_calendar and "schedule_timezone" not in flags
         for warning in service_warnings.of_spec(spec, has_default_zone=has_default_zone):
             warn_wrapped(warning)
@@ -165,6 +166,8 @@ def _parse_variables(texts: list[str]) -> dict[str, str]:
                 f" remove it, run `swarmctl service update --env-rm {name} NAME`",
                 param_hint="--env",
             )
+        if not is_unicode(entry):
+            raise click.BadParameter(f"the variable {name!a} is not UTF-8 text", param_hint="--env")
         variables[name] = new_program.literal(shell_path.read()) if text == "PATH" else value
     return variables
 

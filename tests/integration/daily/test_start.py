@@ -455,3 +455,20 @@ def test_commands_name_the_code_that_they_do_not_manage(node, shell, has_file):
     assert process(node) != before
     output = " ".join(shell.run("rollback app").split())
     assert re.search(f"restored the settings of app.*, not the code in {shell.directory}", output)
+
+
+@pytest.mark.parametrize("flag", ["--env A=\udcff", "--env BINARY", "--health-cmd \udcff"])
+def test_flag_that_is_not_utf8_is_refused(shell, flag):
+    output = shell.run(f"start app {flag} -- sleep 1d", None, BINARY="\udcff")
+    assert output.endswith("is not UTF-8 text\n")
+    assert "Traceback" not in output
+
+
+@pytest.mark.parametrize("character", ["x", "é"])
+def test_spec_has_the_documented_size_limit(node, shell, character):
+    value = character * ((100 << 10) // len(character.encode()))
+    file = shell.directory / "large.env"
+    file.write_text("".join(f"V{number}={value}\n" for number in range(7)))
+    shell.run("start app --env-file large.env -- sleep 1d")
+    assert variables(node, "V6") == [value]
+    assert "is too large: the maximum" in shell.run(f"start app --env V7={value} -- sleep 1d", 1)
