@@ -134,6 +134,7 @@ class NodeReport:
         """Return whether a node is running that this supervisord has not started."""
         if not (pid := self.pid):
             return False
+        pid = self.facts.get("parent", pid)  # hidepid hides the node, because it is not dumpable.
         try:
             while pid not in (0, supervisord_pid):  # Its command may be a wrapper.
                 pid = int(proc_stat.read(pid)[proc_stat.PARENT])

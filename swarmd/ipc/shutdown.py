@@ -12,8 +12,8 @@ SHUTDOWN_SIGNAL: Final = signal.SIGUSR1
 def request_shutdown(pid: int) -> bool:
     """Signal a node's parent process to stop its tasks and then exit.
 
-    Return False, and send nothing, if the process has exited or has no handler for the signal
-    yet. The caller must then stop the node before the tasks.
+    Return False, and send nothing, if the process has exited, is hidden by hidepid, or has no
+    handler for the signal yet. The caller must then stop the node before the tasks.
     """
     try:
         status = Path(f"/proc/{pid}/status").read_bytes()
@@ -21,6 +21,6 @@ def request_shutdown(pid: int) -> bool:
         if caught is None or not int(caught[1], 16) & (1 << (SHUTDOWN_SIGNAL - 1)):
             return False
         os.kill(pid, SHUTDOWN_SIGNAL)
-    except (FileNotFoundError, ProcessLookupError):
+    except OSError:
         return False
     return True

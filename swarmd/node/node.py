@@ -415,6 +415,7 @@ class Node:
         return {
             "version": swarmd.__version__,
             "pid": os.getpid(),
+            "parent": os.getppid(),
             "process": self._process_identity,
             "state_dir": self._real_state_dir,
             "started": self._started_at,
