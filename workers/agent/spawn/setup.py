@@ -31,8 +31,10 @@ _HANDLED_SIGNALS: Final = (
     signal.SIGUSR2,
     signal.SIGALRM,
 )
-# Ignored by Python; exec preserves that.
-_IGNORED_SIGNALS: Final = (signal.SIGPIPE, signal.SIGXFSZ)
+# Python ignores SIGPIPE and SIGXFSZ, and may have inherited others. exec would preserve that.
+_IGNORED_SIGNALS: Final = tuple(
+    number for number in signal.valid_signals() if signal.getsignal(number) is signal.SIG_IGN
+)
 
 
 class Descriptors(NamedTuple):
@@ -213,7 +215,7 @@ def reset_signals() -> None:
     signal.set_wakeup_fd(-1)
     for number in (*_HANDLED_SIGNALS, *_IGNORED_SIGNALS):
         signal.signal(number, signal.SIG_DFL)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, _HANDLED_SIGNALS)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
 def die_with_parent(parent: int) -> None:
