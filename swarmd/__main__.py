@@ -1,22 +1,17 @@
-"""Entry point of `swarmd` and `python -m swarmd`.
-
-SIGINT is reset to its default action, so that Ctrl+C during imports prints no traceback.
-"""
+"""Entry point of `swarmd` and `python -m swarmd`."""
 
 import atexit
 import gc
-import signal
 import sys
 
-_GC_THRESHOLD = 200_000  # imports create many long-lived objects that are not worth scanning
+from swarmd.launcher import reset_process
 
-# Leave the signal alone if the parent process chose to ignore it.
-if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
-    signal.signal(signal.SIGINT, signal.SIG_DFL)
+_GC_THRESHOLD = 200_000  # imports create many long-lived objects that are not worth scanning
 
 
 def run() -> None:
     """Run the command line."""
+    reset_process()
     if sys.argv[1:2] == ["run"]:
         # The parent process does not use TLS. Keeping asyncio from loading OpenSSL saves 5 MiB.
         sys.modules["ssl"] = None  # type: ignore[assignment]
@@ -26,7 +21,7 @@ def run() -> None:
     elif sys.argv[1:] and not sys.argv[1].startswith("-"):
         gc.set_threshold(_GC_THRESHOLD)
         atexit.register(gc.freeze)  # the final collection would add about 10% to `swarmd status`
-    from swarmd.cli.main import main  # noqa: PLC0415 - must follow the SIGINT reset
+    from swarmd.cli.main import main  # noqa: PLC0415 - must follow the reset
 
     main(prog_name="swarmd")
 

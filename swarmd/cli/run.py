@@ -24,9 +24,10 @@ from swarmd.cli.options import (
 )
 from swarmd.common import logs
 from swarmd.config import NodeConfig
-from swarmd.errors import InvalidArgumentError
+from swarmd.errors import CannotBootError, ExitStatus, InvalidArgumentError
 from swarmd.state.state_dir import StateDir, remove_file
 from swarmd.system.files.flushing import flush_user_files
+from swarmd.system.processes.process import require_limits
 from swarmd.system.service_managers.units import flush_links
 
 
@@ -43,6 +44,11 @@ def run(ctx: click.Context, /, **_: Any) -> None:
 
 
 def run_in_foreground(ctx: click.Context) -> None:
+    try:
+        require_limits()
+    except CannotBootError as error:
+        click.echo(f"Error: {error}", err=True)
+        sys.exit(ExitStatus.CANNOT_BOOT)
     # Imported here because the other commands do not need it.
     from swarmd.node import run_node  # noqa: PLC0415
 

@@ -6,6 +6,7 @@ is saved in the state directory, where `supervisorctl -c` can also use it.
 
 import configparser
 import contextlib
+import errno
 import json
 import os
 import resource
@@ -49,7 +50,9 @@ from swarmd.state.state_dir import (
 )
 from swarmd.state.supervisords import UNIX, find_pid, is_own, own_sockets, sockets
 from swarmd.state.task_dirs import TaskDirs
+from swarmd.supervision.environment import node_environment
 from swarmd.system.escaping import supervisor_value
+from swarmd.system.processes.process import require_limits
 
 _BOOT_SECONDS: Final = 15.0
 _CALL_SECONDS: Final = 20.0  # At its start, it first ends the processes of its last run.
@@ -292,6 +295,7 @@ def launch(state_dir: StateDir) -> Supervisord:
 
     Raise UnavailableError with supervisord's error message if it fails.
     """
+    require_limits()
     supervisord = Supervisord(supervisord_socket(state_dir.root))
     if _is_already_running(supervisord, state_dir):
         return supervisord
@@ -302,7 +306,8 @@ def launch(state_dir: StateDir) -> Supervisord:
         result = subprocess.run(  # noqa: S603 - a fixed program
             command,
             cwd="/",
-            env=without_options() | supervisord_files.temporary_variables(),
+            umask=0o022,
+            env=node_environment(without_options()) | supervisord_files.temporary_variables(),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -383,6 +388,8 @@ def write_conf(state_dir: StateDir, variables: Mapping[str, str]) -> None:
     try:
         update_file(path, (header + text).encode())
     except OSError as error:
+        if error.errno == errno.EFBIG:
+            require_limits()
         if options_before(state_dir) != {**variables, STATE_DIR: str(state_dir.root)}:
             raise OSError(
                 error.errno, f"cannot save the options: {error.strerror}", str(path)

@@ -32,13 +32,14 @@ from swarmd.cli.systemd import UNIT, UnitConfig, find_unit
 from swarmd.cli.time_limits import NO_TIMEOUT
 from swarmd.ctl.boot import node_sections
 from swarmd.ctl.command_line.warning import format_warning, warn
-from swarmd.errors import ExitStatus, SwarmError, UnavailableError
+from swarmd.errors import CannotBootError, ExitStatus, SwarmError, UnavailableError
 from swarmd.launcher import python_command
 from swarmd.state import supervisord_files, supervisords
 from swarmd.state.state_dir import StateDir
+from swarmd.supervision.environment import node_environment
 from swarmd.system.files.flushing import flush_user_files
 from swarmd.system.processes import cgroup_files
-from swarmd.system.processes.process import MAX_OPEN_FILES
+from swarmd.system.processes.process import MAX_OPEN_FILES, configure_process, require_limits
 from swarmd.system.processes.process_exits import has_exited
 from swarmd.system.service_managers.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
 from swarmd.system.service_managers.units import is_host_stopping
@@ -74,9 +75,11 @@ def start(executable: Path, configuration: Path) -> None:
     cancelled = threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: cancelled.set())
     try:
+        require_limits()
         config = UnitConfig.read(configuration)
-    except UnavailableError as error:
+    except (CannotBootError, UnavailableError) as error:
         _fail(str(error), retry=False)
+    configure_process()
     flush_user_files([configuration], seconds=0)
     state_dir, supervisord = config.state_dir, sv.Supervisord(config.socket)
     pid, report = supervisord.pid(), NodeReport.read(state_dir)
@@ -186,8 +189,7 @@ def _spawn(executable: Path, configuration: Path, state_dir: StateDir) -> int:
     # In a container, systemd may be unable to apply LimitNOFILE, and supervisord would exit.
     if (limit := resource.getrlimit(resource.RLIMIT_NOFILE)[1]) < MAX_OPEN_FILES:
         command.append(f"--minfds={limit}")
-    environment = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}
-    environment |= supervisord_files.temporary_variables()
+    environment = node_environment(os.environ) | supervisord_files.temporary_variables()
     in_background = ["/bin/sh", "-c", '"$@" >&2 & echo $!', "sh", *command]
     return int(subprocess.check_output(in_background, env=environment))  # noqa: S603
 

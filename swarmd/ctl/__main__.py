@@ -1,25 +1,18 @@
-"""Entry point for `swarmctl` and `python -m swarmd.ctl`.
-
-SIGINT has its default action until a command starts, so that Ctrl+C during imports terminates the
-process without a traceback.
-"""
+"""Entry point for `swarmctl` and `python -m swarmd.ctl`."""
 
 import atexit
 import gc
-import signal
 import sys
 
 from swarmd import __version__
+from swarmd.launcher import reset_process
 
 _GC_THRESHOLD = 200_000  # imports create many long-lived objects that are not worth scanning
-
-# Keep the disposition if it was inherited from the parent process.
-if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
-    signal.signal(signal.SIGINT, signal.SIG_DFL)
 
 
 def run() -> None:
     """Run swarmctl with the arguments in `sys.argv`."""
+    reset_process()
     if sys.argv[1:] == ["--version"]:  # common in scripts, so avoid importing Click
         sys.stdout.write(f"swarmctl {__version__}\n")
         return

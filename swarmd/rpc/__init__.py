@@ -17,5 +17,5 @@ read, one task and one write.
 import os
 
 # grpcio's C core prints every failed handshake to stderr, bypassing our logging. It reads this
-# variable once, at start-up. Users can override it.
+# variable once, at start-up.
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")

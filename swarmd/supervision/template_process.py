@@ -1,5 +1,6 @@
 """Start the template process. This module has few imports, so `swarmd run` can use it early."""
 
+import contextlib
 import os
 import socket
 import subprocess
@@ -8,9 +9,11 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 import swarmd
+from swarmd.errors import CannotBootError
 from swarmd.ipc.environment import TEMPLATE_FD
 from swarmd.launcher import python_command
 from swarmd.supervision.environment import child_environment
+from swarmd.system.processes.process import require_limits
 
 _ARGV: Final = python_command("workers.template")
 
@@ -28,7 +31,9 @@ _early: list[TemplateProcess] = []
 
 def start_early() -> None:
     """Start a template that imports in parallel with this process. `start` returns it later."""
-    _early.append(execute(os.environ))
+    with contextlib.suppress(CannotBootError, OSError):  # The node reports these.
+        require_limits()  # The subprocesses inherit the template's limits.
+        _early.append(execute(os.environ))
 
 
 def start(environment: Mapping[str, str]) -> TemplateProcess:

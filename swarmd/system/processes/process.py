@@ -2,18 +2,50 @@
 
 import os
 import resource
+import signal
 from typing import Final
 
+from swarmd.errors import CannotBootError
 from swarmd.system.libc import LIBC
 
 MAX_OPEN_FILES: Final = 65536  # matches minfds in supervisord.conf; tasks inherit it
 _OTHERS_WRITE: Final = 0o022
 _SET_DUMPABLE: Final = 4  # PR_SET_DUMPABLE of prctl(2)
 _ARENA_MAX: Final = -8  # M_ARENA_MAX of mallopt(3)
+_MIN_LIMITS: Final = {
+    "AS": 2 << 30,
+    "CPU": resource.RLIM_INFINITY,  # Any limit ends supervisord, and its tasks, in the end.
+    "DATA": 1 << 30,
+    "FSIZE": 64 << 20,
+    "NOFILE": 256,
+    "NPROC": 200,  # matches minprocs in supervisord.conf
+    "STACK": 1 << 20,
+}
+
+
+def require_limits() -> None:
+    """Raise the soft limits that are too low for a node. Raise CannotBootError for a hard one."""
+    for name, minimum in _MIN_LIMITS.items():
+        kind = getattr(resource, f"RLIMIT_{name}")
+        soft, hard = resource.getrlimit(kind)
+        if _is_below(hard, minimum):
+            needed = "unlimited" if minimum == resource.RLIM_INFINITY else f"at least {minimum}"
+            raise CannotBootError(
+                f"the resource limit {name.lower()} is {hard}, but must be {needed}: raise it with"
+                f" ulimit, in limits.conf, or with Limit{name}= in the unit"
+            )
+        if _is_below(soft, minimum):
+            resource.setrlimit(kind, (hard, hard))
+
+
+def _is_below(limit: int, minimum: int) -> bool:
+    return limit != resource.RLIM_INFINITY and (
+        limit < minimum or minimum == resource.RLIM_INFINITY
+    )
 
 
 def configure_process() -> None:
-    """Set the open file limit, the umask and the number of malloc arenas, and disable core dumps.
+    """Set the open file limit, umask, signals and number of malloc arenas, and disable core dumps.
 
     The open file limit is only raised as far as the hard limit allows.
     """
@@ -27,3 +59,6 @@ def configure_process() -> None:
     if hasattr(LIBC, "mallopt"):
         LIBC.mallopt(_ARENA_MAX, 1)
     os.umask(os.umask(_OTHERS_WRITE) | _OTHERS_WRITE)
+    for number in signal.valid_signals() - {signal.SIGPIPE, signal.SIGXFSZ}:
+        if signal.getsignal(number) is signal.SIG_IGN:  # Helper programs would inherit that.
+            signal.signal(number, signal.SIG_DFL)

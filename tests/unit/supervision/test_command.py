@@ -66,7 +66,6 @@ def test_valid_module_has_no_import_error(tmp_path):
     assert "" == import_error(command, {"PYTHONPATH": str(tmp_path)})
 
 
-def test_grpc_uses_the_native_resolver_by_default():
-    assert "native" == worker_environment({}, Limits(), 5, 6)["GRPC_DNS_RESOLVER"]
+def test_grpc_uses_the_native_resolver():
     inherited = {"GRPC_DNS_RESOLVER": "ares"}
-    assert "ares" == worker_environment(inherited, Limits(), 5, 6)["GRPC_DNS_RESOLVER"]
+    assert "native" == worker_environment(inherited, Limits(), 5, 6)["GRPC_DNS_RESOLVER"]

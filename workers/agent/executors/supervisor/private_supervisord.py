@@ -125,4 +125,5 @@ def environment() -> dict[str, str]:
     Tasks can read it through /proc, and the agent's own environment may contain a join token.
     """
     names = ("HOME", "LANG", "PATH", "PYTHONPATH", "TMPDIR")
-    return {"PATH": os.defpath} | {name: os.environ[name] for name in names if name in os.environ}
+    inherited = {name: os.environ[name] for name in names if name in os.environ}
+    return {"PATH": os.defpath, "PYTHONUTF8": "1", **inherited}
