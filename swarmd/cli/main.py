@@ -8,6 +8,7 @@ Each command therefore imports only what it needs.
 
 import os
 import signal
+from pathlib import Path
 from typing import Any, Final
 
 import click
@@ -86,11 +87,16 @@ class RootGroup(AliasedGroup):
         return node_selection.with_node(command) if lazy in daily.COMMANDS.values() else command
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the command, and explain permission errors."""
+        """Run the command, and explain permission errors and a deleted working directory."""
         try:
             return super().invoke(ctx)
         except PermissionError as error:
             message = f"{error.filename} belongs to another user: run this as that user (sudo)"
+            raise click.ClickException(message) from error
+        except FileNotFoundError as error:
+            if error.filename or Path("/proc/self/cwd").resolve().exists():
+                raise
+            message = "the current directory has been deleted: change to another one"
             raise click.ClickException(message) from error
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

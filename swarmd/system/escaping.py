@@ -7,6 +7,8 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
+from swarmd.common.text import is_unicode
+
 _EMPTY_EXPANSION: Final = "%(here).0s"
 """An expression that supervisord expands to an empty string."""
 
@@ -35,8 +37,10 @@ def supervisor_value(text: str) -> str:
     """Escape a value for supervisord.conf.
 
     A percent sign starts an expansion, and # or ; after whitespace starts a comment. Raise
-    ValueError for control characters, which cannot be escaped.
+    ValueError for control characters and invalid UTF-8, which cannot be escaped.
     """
+    if not is_unicode(text):
+        raise ValueError(f"{text!a} is not UTF-8 text")
     if any(ord(char) < ord(" ") for char in text):
         raise ValueError(f"{text!r} contains a line break or another control character")
     return _BEFORE_COMMENT.sub(_EMPTY_EXPANSION, text.replace("%", "%%"))

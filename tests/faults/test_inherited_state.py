@@ -215,6 +215,14 @@ def test_downloads_use_the_proxy_but_health_checks_do_not(host: Host) -> None:
     check = (f"--health-http={port}/", "--health-interval=100ms")
     host.succeed("start", "web", *check, "--update-monitor=100ms", "--", *server)
 
-    artifact = f"--label=swarmd.artifact=http://127.0.0.1:{port}/app.tar#sha256={'0' * 64}"
-    host.succeed("start", "app", "--detach", artifact, "--", "sleep", 999)
+    artifact = f"--label=swarmd.artifact=http://127.0.0.1:{port}/app.tar@sha256:{'0' * 64}"
+    result = host.ctl("service", "create", "--name=app", "--detach", artifact, "host", "true")
+    assert 0 == result.returncode, result.stderr
     wait(lambda: "Connection refused" in str(host.tasks()), "the download to fail at the proxy")
+
+
+@pytest.mark.parametrize("name", ["deleted-directory"])
+@pytest.mark.parametrize("flag", ["--state-dir", "--listen-control-api"])
+def test_relative_path_in_a_deleted_directory_is_refused(host: Host, flag: str) -> None:
+    assert 1 == host.popen("start", flag, "relative").wait(30)
+    assert host.log.startswith("Error: the current directory has been deleted")

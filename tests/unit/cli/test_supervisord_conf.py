@@ -65,6 +65,11 @@ def test_percent_sign_in_path_is_rejected():
         render_and_parse(Path("/srv/100%"))
 
 
+def test_path_that_is_not_utf8_is_rejected():
+    with pytest.raises(click.UsageError, match="is not UTF-8 text"):
+        render_and_parse(Path("/srv/caf\udce9"))
+
+
 def test_quote_in_option_is_rejected():
     with pytest.raises(click.UsageError, match="--config"):
         render_and_parse(Path("/srv/one"), {"SWARMD_HOSTNAME": 'a"b'})
