@@ -163,10 +163,10 @@ next_step() {
   if [ -n "$root" ]; then
     say "installed into $root: move its content to /"
   elif node_runs; then
-    say "$(release current) is installed. To switch the running node to it without stopping tasks:   swarmd restart"
+    say "$(release current) is installed. To switch to it without stopping your programs:   swarmd restart"
   elif systemd_runs && [ ! -e /var/lib/swarmd/certificates/swarm-node.crt ]; then
-    say "installed. To create a cluster, and start it at boot:   systemctl enable --now swarmd"
-    say "To join a cluster instead:   systemctl enable swarmd && swarmd start --join-addr HOST:4242 --join-token TOKEN"
+    say "installed. To start it now and at boot:   systemctl enable --now swarmd"
+    say "To join other servers instead:   systemctl enable swarmd && swarmd start --join-addr HOST:4242 --join-token TOKEN"
   else
     say "installed. Start it:   swarmd start"
   fi
@@ -194,8 +194,8 @@ remove_releases() {
   if [ -z "$root" ] && [ -e "$opt/latest" ]; then "$opt/latest/bin/swarmd" unit leave || true; fi
   if systemd_runs; then systemctl stop swarmd.service || true; fi
   if [ -z "$root" ] && [ -d "$opt" ]; then
-    say "stopping the node and its tasks" # a stopped node may still have running tasks
-    "$released" stop --tasks || ! runs_from "$opt/" || die "failed to stop the node: nothing was removed"
+    say "stopping swarmd and its programs" # a stopped node may still have running tasks
+    "$released" stop --tasks || ! runs_from "$opt/" || die "failed to stop swarmd: nothing was removed"
   fi
   unblock_supervisord
   if [ -e "$etc/supervisord.conf" ] && has_settings_of current; then

@@ -23,14 +23,14 @@ def test_bundle_finds_a_newer_python_beside_the_default(boot):
         prefix = system.tree / "usr/local/python"
         create = ["micromamba", "create", "-qy", "--always-copy", "-c", "conda-forge"]
         subprocess.run([*create, "-p", prefix, "python=3.12"], check=True)
-        output = system.check(f"ln -s ../python/bin/python3.12 /usr/local/bin/; {INSTALL}")
-        assert "etcd-io/etcd/releases" in output
+        system.check(f"ln -s ../python/bin/python3.12 /usr/local/bin/; {INSTALL}")
+        assert "etcd-io/etcd/releases" in system.run("swarmd doctor --json")[1]
         assert system.run("command -v etcd") == (1, "")
         system.start_service()
         system.check("man swarmd-start; swarmd stop --tasks")
 
-        output = system.check(f"apt-get install -y etcd-server; {INSTALL}")
-        assert "is etcd 3.3" in output
+        system.check(f"apt-get install -y etcd-server; {INSTALL}")
+        assert "is etcd 3.3" in system.run("swarmd doctor --json")[1]
         system.check(f"{INSTALL} --remove")
         assert system.check("find /etc /opt /usr/local -name '*swarm[dc]*'") == ""
 
