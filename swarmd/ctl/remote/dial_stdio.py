@@ -120,7 +120,8 @@ def _dial(api: str, control: Path, *, needs_manager: bool) -> tuple[socket.socke
     """Return a connection to the API, and its address."""
     engine = control.with_name(ENGINE_API_SOCKET)
     if needs_manager and not os.path.exists(control) and os.path.exists(engine):  # noqa: PTH110 - never raises
-        raise DialError("this node is not a manager: use the address of a manager")
+        # A manager that is starting or restarting has no control socket either.
+        raise DialError("swarmd is starting there, or runs as a worker")
     connection, address = _connect(control if api == CONTROL else engine)
     if api != DASHBOARD:
         return connection, address
