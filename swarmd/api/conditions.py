@@ -49,6 +49,11 @@ class _Condition(Enum):
         """Return whether a message that is not part of a status encodes the condition."""
         return self._match(text) is not None
 
+    def parse(self, text: str) -> tuple[str, ...] | None:
+        """Return all details of a message, or None if it does not encode the condition."""
+        match = self._match(text)
+        return match.groups() if match else None
+
     def holds(self, status: Any) -> bool:
         return self._match(getattr(status, self._field)) is not None
 
@@ -71,6 +76,8 @@ class TaskCondition(_Condition):
         r"pinned to the removed server ([^;]*)",
     )
     """The form of PINNED for a constraint that names a removed node, with a remedy."""
+    ONLY_NODE = "err", "pinned to {} (the only node: {})"
+    """The form of PINNED for a single server, with the scheduler's `Rejection`."""
     KEPT = "err", "kept on {}"
     """A node-loss policy or a pause keeps the task on a node that is down."""
     WAITING = "err", "waiting for {}"
@@ -157,6 +164,25 @@ class TaskCondition(_Condition):
         setattr(status, self._field, self.text(*details))
         if count != local_restarts(status):
             set_local_restarts(status, count)
+
+
+class ErrorForm(_Condition):
+    """SwarmKit's form of a task's error. It can contain a `TaskCondition`."""
+
+    EXIT = "err", "task: non-zero exit ({}){}", r"task: non-zero exit \((\d+)\)(.*)"
+    FAILURE = "err", "task: {}"
+    NO_NODE = "err", "no suitable node ({})", r"no suitable node(?: \((.*)\))?\Z"
+    """The detail has a `Rejection` for each filter, separated by semicolons."""
+
+
+class Rejection(_Condition):
+    """Why a filter of the scheduler has rejected some nodes, which the detail counts."""
+
+    NOT_READY = "err", "{} not available for new tasks"
+    RESOURCES = "err", "insufficient resources on {}"
+    NO_SUPERVISOR = "err", "no engine for host tasks on {}"
+    MAX_REPLICAS = "err", "max replicas per node limit exceed"
+    OTHER = "err", "{} on {}{}", r"(.*) on \d+ nodes?(.*)"
 
 
 class UpdateCondition(_Condition):

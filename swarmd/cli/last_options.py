@@ -74,6 +74,6 @@ def _setting(state_dir: StateDir, section: str, key: str) -> str:
         # The default options may be less safe than the lost ones.
         raise click.ClickException(
             f"{conf_path(state_dir)} is damaged, so the saved options are unknown: run `swarmd"
-            " start --forget-options` with the options that this node needs"
+            " start --forget-options` with the options that swarmd needs"
         ) from error
     return conf.get(section, key, fallback="")

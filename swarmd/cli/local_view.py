@@ -41,8 +41,8 @@ def read(report: NodeReport, state_dir: StateDir, node: NodeState, names: Sequen
             program.said = last_line(state_dir.tasks / program.state.last_failure.task_id)
     if unknown:
         answer.problems.append(
-            f"The state of {words.listed(unknown)} is unknown: this server has no such program,"
-            " and only a manager knows about the others"
+            f"The state of {words.listed(unknown)} is unknown: no program runs under that name"
+            " on this server"
         )
     if report.alive and (count := report.fact("agent", "omitted_programs")):
         answer.warnings.append(f"{count} more programs are not listed")

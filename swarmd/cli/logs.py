@@ -37,7 +37,7 @@ def logs(ctx: click.Context, /, state_dir: Path, worker: str | None, **flags: An
     of each replica. Without a name, it is the last 100 lines of the node's own log.
     """
     if flags["names"]:
-        reject_flags(ctx, ["worker"], "applies to the node: omit it or the name")
+        reject_flags(ctx, ["worker"], "applies to swarmd itself: omit it or the name")
         assert program_logs.callback is not None
         program_logs.callback(**flags)
         return

@@ -73,7 +73,7 @@ class RootGroup(AliasedGroup):
             os.environ.update(supervised_options(os.environ))
         if args[:1] == ["reload"] and args[1:] and not args[1].startswith("-"):
             hint = hints.find_equivalent("reload", "swarmd")
-            ctx.fail(f"`reload` applies to the node's configuration, and takes no name. {hint}")
+            ctx.fail(f"`reload` applies to swarmd's configuration, and takes no name. {hint}")
         ctx.meta[__name__] = not args or args[0].startswith("-")
         ctx.meta[node_selection.ARGUMENTS] = args[:] if ctx.meta[__name__] else args[1:]
         ctx.meta[SETTINGS_READER] = node_selection.read_settings

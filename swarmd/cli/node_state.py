@@ -15,7 +15,7 @@ from swarmd.system import disks
 
 _NO_QUORUM: Final = "no quorum: more than half of the managers must be running and reachable"
 _DISK_SECONDS: Final = 5.0
-_KILLED: Final = "it was killed, or its host went down; `swarmd start` recovers it and its tasks"
+_KILLED: Final = "it was killed, or its host went down; `swarmd start` recovers it and its programs"
 _MIN_FREE_DESCRIPTORS: Final = 8  # Starting a process needs several at once.
 _STALL_SECONDS: Final = 5.0
 

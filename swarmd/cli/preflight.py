@@ -113,9 +113,9 @@ def supervisord_for_start(state_dir: StateDir, verb: str = "start") -> sv.Superv
     if not (supervisord.is_managed(state_dir) or supervisord.is_responding()):
         removals = "; ".join(section.removal for section in node_sections.find(state_dir.root))
         raise click.ClickException(
-            "this node runs under your own supervisord, which has a password or no Unix socket:"
-            f" run `supervisorctl {verb} {supervisord.name.removeprefix('swarmd:')}`. To run the"
-            f" node without it, {removals}"
+            "swarmd runs under your own supervisord, which has a password or no Unix socket:"
+            f" run `supervisorctl {verb} {supervisord.name.removeprefix('swarmd:')}`. To run"
+            f" swarmd without it, {removals}"
         )
     return supervisord
 
@@ -137,7 +137,7 @@ def uses_saved_options(state_dir: StateDir) -> bool:
 def _check_accepts_options(state_dir: StateDir, saved: Mapping[str, str]) -> None:
     if not uses_saved_options(state_dir):
         raise click.UsageError(
-            f"cannot apply {flags(saved)}: this node runs under your own supervisord. Set options"
+            f"cannot apply {flags(saved)}: swarmd runs under your own supervisord. Set options"
             " in its [program:swarmd] section or in swarmd.toml."
         )
 

@@ -59,8 +59,7 @@ def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values:
         lifecycle.require_response(state_dir, time.monotonic() + timeout)
         _require_same_options(config, report, explicit, forget=forget_options)
     if report.ready:
-        node_id = report.facts.get("node_id")
-        click.echo(f"swarmd is already running: pid {report.pid}, node {node_id}")
+        click.echo(f"swarmd is already running: pid {report.pid}")
         _check_boot(state_dir)
         return
     with lifecycle.report_errors():
@@ -115,8 +114,8 @@ def _warn_about_sources(ctx: click.Context, state_dir: StateDir) -> None:
         return
     if locations.default() is locations.SYSTEM and (unit := installed_unit()):
         warn(
-            f"the systemd unit runs the node in {unit.config.state_dir.root}, not {state_dir.root}:"
-            " change the paths in /etc/swarmd/supervisord.conf to start this node at boot"
+            f"the systemd unit runs swarmd in {unit.config.state_dir.root}, not {state_dir.root}:"
+            " change the paths in /etc/swarmd/supervisord.conf to start this one at boot"
         )
 
 
@@ -142,8 +141,8 @@ def _require_same_options(
         different.add("forget_options")
     if different:
         raise click.ClickException(
-            f"swarmd is already running; not applied: {flags(different)}. Run `swarmd stop` (tasks"
-            " keep running) and repeat this command"
+            f"swarmd is already running; not applied: {flags(different)}. Run `swarmd stop`"
+            " (programs keep running) and repeat this command"
         )
 
 
@@ -165,7 +164,7 @@ def stop(state_dir: Path, timeout: float, *, tasks: bool) -> None:
     if warning := unsupervised.describe(directory):
         click.echo("\n".join(warning))
     elif running and not was_running:
-        click.echo("1 task stopped" if running == 1 else f"{running} tasks stopped")
+        click.echo("1 process stopped" if running == 1 else f"{running} processes stopped")
     if not was_running and (holder := describe_stale_node(directory)):
         raise click.ClickException(holder)
 
@@ -208,7 +207,7 @@ def _warn_about_other_config(config: Path | None, node_context: click.Context) -
         and is_explicit(click.get_current_context(), "config")
         and config.absolute() != node_context.params["config"]
     ):
-        warn(f"the node does not read {config}: run `swarmd stop`, then `swarmd start --config`")
+        warn(f"swarmd does not read {config}: run `swarmd stop`, then `swarmd start --config`")
 
 
 def _restart_error(report: NodeReport, state_dir: StateDir) -> str:

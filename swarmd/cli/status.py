@@ -22,7 +22,7 @@ from swarmd.state.state_dir import StateDir
 _MANAGER_SECONDS: Final = 5.0
 _DETAILS_SECONDS: Final = 15.0  # The manager also waits for the nodes of named programs.
 _WARNING_FACTS: Final = (
-    ("agent", "ports", "ports not open on this node: "),
+    ("agent", "ports", "ports not open on this server: "),
     ("agent", "exposed", ""),
     ("etcd", "away", "unreachable managers: "),
     ("etcd", "etcd alarms", "etcd alarms: "),
@@ -54,7 +54,7 @@ def status(
     a program has a problem or its state is unknown, and 3 if a named one is stopped.
     """
     if names and is_full:
-        ctx.fail("--all applies to the node: omit it or the name.")
+        ctx.fail("--all applies to swarmd itself: omit it or the name.")
     screen, directory = Screen(**flags), StateDir(state_dir)
     with reporting_errors(), needing_manager(names):
         while names:

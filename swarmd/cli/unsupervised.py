@@ -17,11 +17,11 @@ def describe(state_dir: StateDir) -> list[str]:
     count = _count(state_dir)
     if count == 0:
         return []
-    subject, them = f"{count} tasks are still running", "them"
+    subject, them = f"{count} processes are still running", "them"
     if count == 1:
-        subject, them = "1 task is still running", "it"
+        subject, them = "1 process is still running", "it"
     elif count is None:
-        subject = "Tasks may still be running"
+        subject = "Programs may still be running"
     lines = [
         f"{subject}, but nothing restarts {them} after a crash.",
         f"`swarmd start` supervises {them} again, and `swarmd stop --tasks` stops {them}.",

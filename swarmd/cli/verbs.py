@@ -107,6 +107,8 @@ def restart(ctx: click.Context, /, names: tuple[str, ...], **values: Any) -> Non
 
 
 def _run(ctx: click.Context, names: tuple[str, ...]) -> NoReturn:
-    reject_flags(ctx, ctx.params.keys() - {"timeout"}, "applies to the node: omit it or the name")
+    reject_flags(
+        ctx, ctx.params.keys() - {"timeout"}, "applies to swarmd itself: omit it or the name"
+    )
     timeout = ctx.params["timeout"] if is_explicit(ctx, "timeout") else None
     operations.run(str(ctx.command.name), names, timeout)

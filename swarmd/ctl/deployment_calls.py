@@ -14,7 +14,7 @@ from swarmd.errors import SwarmError
 from swarmd.rpc.unsupported import joining_error
 
 RECONNECT_SECONDS: Final = 60.0
-"""How long a command that follows a stream or a deployment waits for a manager."""
+"""How long a command that follows a stream or a deployment waits for swarmd."""
 POLL_SECONDS: Final = 0.5
 _DISCONNECTED: Final = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED")
 _REFUSED: Final = ("UNIMPLEMENTED", "FAILED_PRECONDITION")
@@ -39,7 +39,7 @@ class DeploymentCalls(ABC):
                     raise
                 if deadline is None:
                     deadline = time.monotonic() + RECONNECT_SECONDS
-                    self._notify(f"Waiting up to {RECONNECT_SECONDS:g} s for a manager", error)
+                    self._notify(f"Waiting up to {RECONNECT_SECONDS:g} s for swarmd", error)
                 elif time.monotonic() > deadline:
                     raise self._outage_error(RECONNECT_SECONDS, error) from error
             await self._sleep(POLL_SECONDS)

@@ -40,7 +40,7 @@ class Manager:
         if not (line.startswith(b"{") and line.endswith(b"\n")):
             self.close()
             if self._has_answered or line.startswith(b"{"):
-                raise UnavailableError("the connection to the manager was lost")
+                raise UnavailableError("the connection to swarmd was lost")
             raise missing_call_error(method)  # It has expected a TLS handshake.
         self._has_answered, answer = True, json.loads(line)
         if "error" in answer:
@@ -61,7 +61,7 @@ class Manager:
         except OSError as error:
             self.close()
             reason = error.strerror or f"timed out after {self._seconds:g} s"
-            raise UnavailableError(f"the manager is not responding: {reason}") from error
+            raise UnavailableError(f"swarmd is not responding: {reason}") from error
 
     def close(self) -> None:
         if self._socket is not None:

@@ -101,7 +101,7 @@ def _required_workers(facts: NodeFacts) -> Mapping[str, Need]:
 def obstacle(facts: NodeFacts) -> str:
     """Return why a node with tasks cannot become ready without a repair, or ""."""
     if is_unsupervised(facts):
-        return f"nothing restarts this node's programs, because {_agent_failure(facts.agent)}"
+        return f"nothing restarts this server's programs, because {_agent_failure(facts.agent)}"
     failures = (facts.failures.get(name, "") for name in _required_workers(facts))
     return next(filter(None, failures), "") if facts.has_tasks else ""
 
@@ -160,8 +160,12 @@ def missing(facts: NodeFacts, running: Collection[str]) -> str:
         return facts.locked
     if not facts.role:
         return "waiting for a certificate"
-    absent = [name for name in _required_workers(facts) if name not in running]
-    return f"waiting for {' and '.join(absent)}" if absent else ""
+    absent = [
+        "API" if name == MANAGER_WORKER else name
+        for name in _required_workers(facts)
+        if name not in running
+    ]
+    return f"waiting for its {' and '.join(absent)}" if absent else ""
 
 
 def with_identity(facts: NodeFacts, worker: str, news: NodeChanged) -> NodeFacts:

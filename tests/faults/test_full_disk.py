@@ -166,7 +166,7 @@ def test_result_of_an_unwatched_job_outlasts_supervisord(
         os.kill(first.status.container.pid, signal.SIGKILL)
         wait(lambda: running() - {first.id}, "the second attempt")
     started = running()
-    assert "1 task is still running" in node.swarmd("stop").stdout
+    assert "1 process is still running" in node.swarmd("stop").stdout
     go.touch()
     wait(lambda: not count_tasks(StateDir(node.state_dir)), "the end of the job")
     if full_during == "start":

@@ -23,7 +23,7 @@ def test_stop_leaves_tasks_for_next_start_to_adopt(node: RealNode) -> None:
     pids = node.wait_running(service, 5)
     result = node.swarmd("stop")
     assert (0, "swarmd is stopped") == (result.returncode, result.stdout.splitlines()[0])
-    assert "5 tasks are still running" in result.stdout
+    assert "5 processes are still running" in result.stdout
     assert {pid: task for task, pid in pids.items()} == node.task_processes()
     assert ExitStatus.STOPPED == node.swarmd("status").returncode
     assert not [line for line in node.processes().values() if "workers." in line]

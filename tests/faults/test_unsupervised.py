@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.faults, pytest.mark.timeout(240)]
 
 
 def test_ctrl_c_and_stop_report_the_programs_that_keep_running(node):
-    warning = "1 task is still running, but nothing restarts it"
+    warning = "1 process is still running, but nothing restarts it"
     process = node.run()
     start_program(node, "bot")
     node.run_until_exit()
@@ -113,8 +113,10 @@ def test_commands_report_no_success_without_the_agent(host):
         wait(lambda: re.search("crashed +failed", host.swarmd("status").stdout), "the crash")
         assert host.swarmd("status", "crashed").returncode == 4
         assert re.search("error +node .*missing_library", host.swarmd("doctor").stdout)
-        wait(lambda: "no other node" in host.tasks(unpinned)[0].status.err, "the kept task")
-        assert "agent is not running" in host.ctl("status", "stopped").stdout
+        wait(lambda: "no other server" in host.tasks(unpinned)[0].status.err, "the kept task")
+        screen = host.ctl("status", "stopped").stdout
+        assert "swarmd is not supervising it" in screen
+        assert "is down" not in screen
         for result in (host.swarmd("stop", "stopped"), host.swarmd("rm", "removed")):
             assert result.returncode == 1, result
     wait(lambda: not (copies(host, "stopped") or copies(host, "removed")), "the late effect")

@@ -181,7 +181,6 @@ class Calls(DeploymentCalls):
 
     def _outage_error(self, seconds: float, cause: Exception) -> SwarmError:  # noqa: ARG002
         return ReconnectError(
-            f"no leader has responded for {seconds:g} s, so the outcome of the deployment is"
-            f" unknown: check `swarmd status`, then run `swarmctl deployment attach {self.id}` on"
-            " a manager"
+            f"swarmd has not responded for {seconds:g} s, so the outcome of the deployment is"
+            f" unknown: check `swarmd status`, then run `swarmctl deployment attach {self.id}`"
         )

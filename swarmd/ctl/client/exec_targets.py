@@ -33,15 +33,15 @@ async def find_task(control: Control, target: str) -> api.Task:
         try:
             task: api.Task = await resolve(control, "task", target)
         except NotFoundError:
-            raise NotFoundError("service or task", target) from None
+            raise NotFoundError("program", target) from None
         if task.status.state not in _STARTED:
             state = tasks.state_name(task.status.state).lower()
-            raise FailedPreconditionError(f"task {target} is not running: it is {state}") from None
+            raise FailedPreconditionError(f"{target} is not running: it is {state}") from None
         return task
     if (best := select(await list_tasks(control, service_ids=[service.id]))) is None:
         name = service.spec.annotations.name
         raise FailedPreconditionError(
-            f"service {name} has no running task: to run a command from its definition, use"
+            f"{name} is not running: to run a command from its definition, use"
             f" `swarmd exec --one-off {name} COMMAND`"
         )
     return best
@@ -80,15 +80,17 @@ async def _wait_running(call: Any) -> api.Task:
             if tasks.is_running(task):
                 return task
             if tasks.is_terminal(task):
-                raise FailedPreconditionError(f"the one-off task did not start: {reason or state}")
+                raise FailedPreconditionError(
+                    f"the one-off command did not start: {reason or state}"
+                )
             if notice is not None:
                 notice.cancel()
-            text = printable(f"Waiting for the one-off task: {reason or state}")
+            text = printable(f"Waiting for the one-off command: {reason or state}")
             notice = asyncio.get_running_loop().call_later(_QUIET_SECONDS, _report, text)
     finally:
         if notice is not None:
             notice.cancel()
-    raise FailedPreconditionError("the one-off task was removed before it started")
+    raise FailedPreconditionError("the one-off command was removed before it started")
 
 
 def _report(text: str) -> None:

@@ -65,7 +65,7 @@ def apply_lookup(
     if isinstance(result, str):
         if keep_digest(spec, current):
             return f"{result}: keeping the current digest of {image}"
-        return f"{result}: {image} is not pinned, so each node resolves the tag independently"
+        return f"{result}: {image} is not pinned, so its tag is resolved again at each start"
     if result.digest == _current_digest(spec, current):
         keep_digest(spec, current)
         return ""

@@ -24,7 +24,7 @@ async def wait_for_manager(control: Control, error: Exception) -> None:
 
     if not is_disconnected(error):
         raise error
-    click.echo(f"Waiting up to {RECONNECT_SECONDS:g} s for a manager", err=True)
+    click.echo(f"Waiting up to {RECONNECT_SECONDS:g} s for swarmd", err=True)
     deadline = time.monotonic() + RECONNECT_SECONDS
     request = api.ListServicesRequest(filters=api.ListServicesRequest.Filters(names=["-"]))
     while time.monotonic() < deadline:
@@ -36,7 +36,7 @@ async def wait_for_manager(control: Control, error: Exception) -> None:
                 raise
         else:
             return
-    raise ReconnectError(f"no manager has responded for {RECONNECT_SECONDS:g} s") from error
+    raise ReconnectError(f"swarmd has not responded for {RECONNECT_SECONDS:g} s") from error
 
 
 async def reconnecting(control: Control, read: Callable[[], Awaitable[_T]]) -> _T:

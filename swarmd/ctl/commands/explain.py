@@ -25,7 +25,7 @@ from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
 from swarmd.ctl.json_client import complete_names
-from swarmd.ctl.output.render import show_details, show_table, to_dict
+from swarmd.ctl.output.render import echo_wrapped, show_details, show_table, to_dict
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.advice import check_listen_addresses, describe_failures
 from swarmd.ctl.views import events, explanations, states
@@ -109,7 +109,8 @@ async def explain(
         return
     names = NameCache(control)
     if kind == "task":
-        _show_task(subject, explanation, state, (await names.objects("node")).get(subject.node_id))
+        node = (await names.objects("node")).get(subject.node_id)
+        _show_task(subject, explanation, state, node, trace=trace)
     elif kind == "service":
         _show_service(
             subject,
@@ -135,9 +136,11 @@ async def explain(
 async def _show_problems(control: Control, kind: str, subject: Any, state: ServiceState) -> None:
     tasks = [subject] if kind == "task" else await list_tasks(control, service_ids=[subject.id])
     if kind == "service":
-        _show_lines("Task errors", explanations.step_errors(tasks))
+        _show_lines("Errors", explanations.step_errors(tasks))
     _show_lines("Memory", await _list_oom_kills(control, tasks))
-    _show_lines("Node problems", explanations.problem_lines(await list_all(control, "node"), tasks))
+    _show_lines(
+        "Server problems", explanations.problem_lines(await list_all(control, "node"), tasks)
+    )
     if kind == "task":
         state = ServiceState(
             name=subject.service_annotations.name,
@@ -190,7 +193,7 @@ async def _resolve_subject(control: Control, name: str, kind: str | None) -> tup
         if match.name.lower() != name.lower():
             return await _resolve_subject(control, match.name, kind)
     if not matches:
-        raise NotFoundError(kind or "task, service or node", name)
+        raise NotFoundError(kind or "program", name)
     if len(matches) > 1:
         kinds = " and ".join(candidate_kind for candidate_kind, _ in matches)
         raise InvalidArgumentError(
@@ -224,11 +227,14 @@ def _to_json_value(value: Message | str) -> Any:
 
 
 def _show_task(
-    task: api.Task, explanation: Any, service: ServiceState, node: api.Node | None
+    task: api.Task, explanation: Any, service: ServiceState, node: api.Node | None, *, trace: bool
 ) -> None:
     reason = explanations.explain_state(task, explanation.placement, service)
     node_name, state = display_name(node) if node else task.node_id, display_state(task, node)
-    show_details(explanations.task_details(task, display_name(task), node_name, reason, state))
+    details = explanations.task_details(task, display_name(task), node_name, reason, state)
+    if not trace:
+        del details["Message"]  # the state has the rest
+    show_details(details)
     if explanation.waits:
         _show_verdicts(explanation.placement)
 
@@ -251,8 +257,9 @@ def _show_service(
         click.echo()
         show_table(("time", "cause", "revision", "attempts", "duration", "outcome"), rows)
     for placement in explanation.waiting:
-        reason = placement.reason or "a suitable node is available; waiting for the scheduler"
-        click.echo(f"\n{placement.alike} waiting, such as {placement.task_id}: {printable(reason)}")
+        reason = explanations.describe_placement(placement) or "it is about to start"
+        click.echo()
+        echo_wrapped(f"{placement.alike} waiting, such as {placement.task_id}: {reason}")
         _show_verdicts(placement)
 
 
@@ -274,7 +281,9 @@ def _show_lines(title: str, lines: list[str]) -> None:
 
 
 def _show_verdicts(placement: Placement) -> None:
-    if placement.nodes:
+    if placement.node_count == len(placement.nodes) == 1:
+        echo_wrapped(explanations.rejection_reason(placement.nodes[0]), "  ")
+    elif placement.nodes:
         click.echo()
         show_table(*explanations.verdict_table(placement))
     if omitted := explanations.describe_omitted_nodes(placement):

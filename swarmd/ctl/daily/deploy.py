@@ -38,7 +38,7 @@ class _DeployCommand(attempts.UpdateCommand):
         settings = current_settings(ctx)
         if settings.first_start is not None and not settings.hosts:
             raise click.ClickException(
-                "this server has no node yet: run `swarmd start`, and then deploy again"
+                "swarmd has not been started yet: run `swarmd start`, and then deploy again"
             )
         return super().invoke(ctx)
 

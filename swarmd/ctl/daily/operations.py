@@ -135,7 +135,7 @@ def run(verb: str, names: Sequence[str], timeout_seconds: float | None) -> NoRet
             if not any(target.service_ids for target in found.targets):
                 echo_wrapped(f"Nothing to {verb}: there are no programs")
                 sys.exit(ExitStatus.CLEAN)
-            place = f" on {found.hostname or 'this server'}" if settings.hosts else ""
+            place = f" through {found.hostname}" if settings.hosts and found.hostname else ""
             subject = words.listed([target.name for target in found.targets]) + place
             operation = Operation(manager, verb, subject, names, timeout)
             deployment = operation.begin(_select(found.targets)).deployment

@@ -241,7 +241,7 @@ async def _warn_about_down_nodes(
     node_ids = {task.node_id for task in tasks if task.desired_state <= api.TaskState.RUNNING}
     for node in await list_all(control, "node"):
         if node.id in node_ids and node.status.state == api.NodeStatus.State.DOWN:
-            warn(f"node {display_name(node)} ({node.id}) is down")
+            warn(f"{display_name(node)} is down")
 
 
 async def _note_down_nodes(control: Control) -> None:
@@ -249,5 +249,5 @@ async def _note_down_nodes(control: Control) -> None:
     nodes = await list_all(control, "node")
     down = sum(node.status.state == api.NodeStatus.State.DOWN for node in nodes)
     if down:
-        count = "1 node is" if down == 1 else f"{down} nodes are"
-        click.echo(f"Note: {count} down; logs of removed tasks there are not shown", err=True)
+        count = "1 server is" if down == 1 else f"{down} servers are"
+        click.echo(f"Note: {count} down; logs of earlier runs there are not shown", err=True)

@@ -20,6 +20,7 @@ from swarmd.ctl.output.table import printable
 from swarmd.ctl.views.explanations import problem_lines
 from swarmd.ctl.views.states import get_state
 from swarmd.rules import labels
+from swarmd.rules.display import errors
 from swarmd.rules.display.words import counted
 from swarmd.rules.networking import listening
 from swarmd.rules.releases import canaries
@@ -68,7 +69,7 @@ async def explain_wait(control: Control, service: api.Service, progress: Progres
         request = ExplainServiceRequest(service_id=service.id, max_nodes=_MAX_NODES)
         explanation = await control.explain.ExplainService(request)
         if explanation.waiting and explanation.waiting[0].reason:
-            return f"no suitable node: {explain_placement(name, explanation.waiting[0])}"
+            return explain_placement(name, explanation.waiting[0])
     return f"{'; '.join(progress.reasons)} (swarmctl explain {name})"
 
 
@@ -85,16 +86,17 @@ async def list_node_problems(control: Control, service_ids: Collection[str]) -> 
             ]
             tasks = await list_tasks(control, service_ids=list(service_ids)) if failing else []
             lines = problem_lines(failing, list(filter(api_tasks.is_wanted_job, tasks)))
-            return [f"node {line}" for line in lines[:_MAX_NODES]]
+            return lines[:_MAX_NODES]
     return []
 
 
 def explain_placement(name: str, placement: Placement) -> str:
     """Explain why no node accepts the service's tasks, and suggest a command."""
     if TaskCondition.PINNED.is_text(placement.reason):
-        return placement.reason
+        return errors.describe(placement.reason)
     if not placement.nodes:
-        return f"{placement.reason} (swarmctl explain {name})"
+        reasons = errors.describe_rejections(placement.reason)
+        return f"cannot start: {reasons} (swarmctl explain {name})"
     hosts_by_reason: defaultdict[str, list[str]] = defaultdict(list)
     for node in placement.nodes:
         hosts_by_reason[_rejection_reason(node)].append(node.hostname)
@@ -103,7 +105,7 @@ def explain_placement(name: str, placement: Placement) -> str:
     reasons = "; ".join(_describe_nodes(hosts, detail) for detail, hosts in hosts_by_reason.items())
     omitted = placement.node_count - len(placement.nodes)
     suffix = f"; and {omitted} more" if omitted > 0 else ""
-    return f"{placement.reason}: {reasons}{suffix} (swarmctl {command})"
+    return f"cannot start: {reasons}{suffix} (swarmctl {command})"
 
 
 def _rejection_reason(node: NodeVerdict) -> str:

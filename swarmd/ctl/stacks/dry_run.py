@@ -182,9 +182,9 @@ def _describe_effects(
     names = sorted(replaced, key=natural_sort_key)
     verb = "Reloads" if _only_reloads(current.spec, spec) and not is_forced else "Replaces"
     yield (
-        f"{verb} {counted(len(names), 'task')}: {', '.join(names)}"
+        f"{verb} {counted(len(names), 'replica')}: {', '.join(names)}"
         if names
-        else "Replaces no tasks"
+        else "Replaces no replicas"
     )
     if change := spec.replicated.replicas - current.spec.replicated.replicas:
         yield f"{'Adds' if change > 0 else 'Removes'} {counted(abs(change), 'replica')}"

@@ -32,7 +32,7 @@ async def check(
     ]
     if containers and not any(map(_may_run_containers, members)):
         problem = (
-            f"no node has Docker Engine, which {words.listed(containers)} would need. Install"
+            f"no server has Docker Engine, which {words.listed(containers)} would need. Install"
             " Docker and run `swarmd restart`, or use `image: host` for a program that is installed"
             " on the server"
         )

@@ -49,7 +49,7 @@ async def check(
             )
     return [
         *(
-            f"no node reports the volume {name}, so it may start empty"
+            f"no server reports the volume {name}, so it may start empty"
             for name in sorted(expected)
             if not _hosts(members, name)
         ),

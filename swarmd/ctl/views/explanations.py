@@ -5,6 +5,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import services, tasks, times
+from swarmd.api.conditions import TaskCondition
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeResponse,
@@ -19,7 +20,7 @@ from swarmd.ctl.output import words
 from swarmd.ctl.output.render import color_state, format_age, format_size
 from swarmd.ctl.output.table import Colored
 from swarmd.ctl.views import states
-from swarmd.rules.display import commits, journal
+from swarmd.rules.display import commits, errors, journal
 from swarmd.rules.display import runs as display_runs
 from swarmd.rules.jobs import runs
 from swarmd.rules.jobs.due_times import LATE_SECONDS
@@ -37,24 +38,31 @@ NodeNames = Mapping[str, str]  # by node ID
 def task_details(task: api.Task, name: str, node: str, reason: str, state: str) -> dict[str, Any]:
     """Return the summary of a task, including the reason for its current state."""
     return {
-        "Task": name,
+        "Replica": name,
         "ID": task.id,
         "State": color_state(state, format_age(task.status.timestamp)),
         "Desired State": tasks.state_name(task.desired_state),
-        "Node": node,
+        "Server": node,
         "Why": reason,
         "Message": task.status.message,
-        "Error": task.status.err,
+        "Error": errors.describe(task.status.err),
     }
 
 
 def explain_state(task: api.Task, placement: Placement, service: ServiceState) -> str:
     """Return why the replica is not running normally, if the task is its current one."""
+    reason = describe_placement(placement)
     for replica in service.replicas:
         if replica.task_id == task.id:
-            parts = (replica.state, placement.reason or replica.reason, replica.release)
+            parts = (replica.state, reason or replica.reason, replica.release)
             return ": ".join(filter(None, parts))
-    return placement.reason
+    return reason
+
+
+def describe_placement(placement: Placement) -> str:
+    if TaskCondition.PINNED.is_text(placement.reason):
+        return errors.describe(placement.reason)
+    return errors.describe_rejections(placement.reason)
 
 
 def service_details(
@@ -70,7 +78,7 @@ def service_details(
         "ID": service.id,
         "Mode": services.mode(service).replace("_", " "),
         "Tasks": ", ".join(_format_counts(explanation)) or "none",
-        "Update": "" if runs.is_scheduled(service) else update.message,
+        "Update": "" if runs.is_scheduled(service) else errors.describe(update.message),
     }
 
 
@@ -99,7 +107,7 @@ def _describe_outcome(run: runs.Run) -> str:
     text = display_runs.outcome(run)
     if run.outcome in runs.NOT_RUN and run.ended_at - run.due_at > LATE_SECONDS:
         text += f" until {words.clock(run.ended_at)}"
-    return f"{text}: {run.reason}" if run.reason else text
+    return f"{text}: {errors.describe(run.reason)}" if run.reason else text
 
 
 def _format_counts(explanation: ExplainServiceResponse) -> Iterable[str]:
@@ -155,7 +163,7 @@ def step_errors(subjects: Iterable[api.Task]) -> list[str]:
     names: dict[str, list[str]] = {}
     for task in subjects:
         if task.status.err and _State.ASSIGNED <= task.status.state <= _State.RUNNING:
-            names.setdefault(task.status.err, []).append(tasks.name(task))
+            names.setdefault(errors.describe(task.status.err), []).append(tasks.name(task))
     return sorted(
         f"{min(group)}{f' and {len(group) - 1} more' if group[1:] else ''}: {error}"
         for error, group in names.items()

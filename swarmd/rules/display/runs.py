@@ -4,6 +4,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import times
+from swarmd.rules.display import errors
 from swarmd.rules.jobs import runs
 from swarmd.rules.jobs.runs import Run
 
@@ -32,7 +33,7 @@ def describe(run: Run) -> str:
         text = f"{_ENDS[run.outcome]} after {duration(run)}"
     else:
         text = "has an unknown outcome" if run.outcome == Run.UNKNOWN else f"was {outcome(run)}"
-    return f"{text}: {run.reason}" if run.reason else text
+    return f"{text}: {errors.describe(run.reason)}" if run.reason else text
 
 
 def describe_last(service: api.Service) -> str:

@@ -3,6 +3,7 @@
 from swarmd import api
 from swarmd.api import services, times
 from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.rules.display import errors
 from swarmd.rules.display.words import counted
 
 State = Breaker.State
@@ -35,7 +36,8 @@ def cause(breaker: Breaker) -> str:
 
 def summary(breaker: Breaker) -> str:
     """Describe the cause for a person. `cause` is also part of machine-readable output."""
-    return f"failed {counted(breaker.failures, 'time')} in the same way ({breaker.reason})"
+    reason = errors.describe(breaker.reason)
+    return f"failed {counted(breaker.failures, 'time')} in the same way ({reason})"
 
 
 def describe(breaker: Breaker | None, now: float) -> str:

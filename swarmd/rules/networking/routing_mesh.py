@@ -29,7 +29,7 @@ def covers_process_nodes(nodes: Iterable[api.Node]) -> bool:
 def no_driver_warning(network_names: Iterable[str]) -> str:
     """Return the warning for networks that are left out of a spec in a cluster without overlays."""
     return (
-        f"there is no network driver: no task is attached to {', '.join(network_names)}; containers"
+        f"there is no network driver: nothing is attached to {', '.join(network_names)}; containers"
         " use their engine's default network, and host processes use the host network"
     )
 
@@ -44,7 +44,6 @@ def fall_back(ports: Iterable[api.PortConfig]) -> list[str]:
         port.publish_mode = api.PortConfig.PublishMode.HOST
     numbers = ", ".join(str(port.published_port or port.target_port) for port in ingress)
     warning = (
-        f"there is no routing mesh: port {numbers} is published on the nodes that run a task"
-        " (mode=host), and on no others"
+        f"there is no routing mesh: port {numbers} is open only where the program runs (mode=host)"
     )
     return [warning]

@@ -5,6 +5,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import services
 from swarmd.api.conditions import TaskCondition
+from swarmd.rules.display import errors
 from swarmd.rules.releases import canaries, payload_versions
 from swarmd.rules.releases.verdicts import Progress
 from swarmd.rules.replicas import failures
@@ -35,7 +36,7 @@ def describe_failure(
     headline = headline or _HEADLINES.get(service.update_status.state, "service failed")
     task, reason = progress.failed_task, "; ".join(progress.reasons)
     if task is None:
-        return f"{headline}: {reason}"
+        return f"{headline}: {'; '.join(map(errors.describe, progress.reasons))}"
     name = service.spec.annotations.name
     replica = f"{name}.{task.slot or task.node_id}".rstrip(".")  # as in `service ps`
     if services.is_per_node(service):

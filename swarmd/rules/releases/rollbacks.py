@@ -32,9 +32,11 @@ class Target:
         return f"revision {self.number}" if self.number else "its previous spec"
 
     def changes(self, service: api.Service) -> list[spec_diff.Difference]:
-        if self.is_previous:
-            return spec_diff.compare(stopping.started(service.spec), stopping.started(self.spec))
-        return revisions.changes(service.spec, self.spec)
+        if not self.is_previous:
+            return revisions.changes(service.spec, self.spec)
+        current, restored = stopping.started(service.spec), stopping.started(self.spec)
+        restored.task.force_update = current.task.force_update  # A restart is not a setting.
+        return spec_diff.compare(current, restored)
 
 
 def choose(

@@ -9,6 +9,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.api.conditions import TaskCondition
+from swarmd.rules.display import errors
 from swarmd.rules.display.runs import describe_failure
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import moves
@@ -122,7 +123,7 @@ def evaluate(
         if _is_blocked(service.spec):
             reasons = (
                 *reasons,
-                "no task can start, because it is stopped or --max-concurrent is 0",
+                "no run can start, because it is stopped or --max-concurrent is 0",
             )
     any_running = any(slot.state is SlotState.RUNNING for slot in slots)
     goal = "complete" if services.is_job(service) or (converged and not any_running) else "running"
@@ -242,7 +243,7 @@ def _count_states(service: api.Service, service_tasks: Iterable[api.Task]) -> di
 
 
 def _reasons(slots: Iterable[_Slot]) -> tuple[str, ...]:
-    return tuple(filter(None, dict.fromkeys(slot.reason for slot in slots)))
+    return tuple(filter(None, dict.fromkeys(errors.describe(slot.reason) for slot in slots)))
 
 
 def _find_mentioned_task(message: str, service_tasks: Iterable[api.Task]) -> api.Task | None:

@@ -1,20 +1,19 @@
 """The restarts and failures of a replica, which each task passes on to the next."""
 
-import re
 from collections.abc import Iterable
 from typing import Final, TypeAlias
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.conditions import TaskCondition
+from swarmd.api.conditions import ErrorForm, TaskCondition
 from swarmd.api.task_labels import TaskLabel
+from swarmd.rules.display import errors
 from swarmd.rules.lifecycle import moves
 from swarmd.rules.replicas.releases import has_release, release_of
 from swarmd.rules.settings import options
 
 Failure: TypeAlias = api.Task.Failure
 _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
-_NON_ZERO: Final = re.compile(r"non-zero exit \((\d+)\)(.*)$", re.DOTALL)
 
 
 def has_failed(task: api.Task) -> bool:
@@ -91,8 +90,8 @@ def _needs_restart(task: api.Task) -> bool:
 
 def describe(error: str) -> str:
     """Return the text that follows a replica's name, such as " exited with 3"."""
-    exited = _NON_ZERO.search(error)
-    return f" exited with {exited[1]}{exited[2]}" if exited else f": {error}"
+    exited = ErrorForm.EXIT.parse(error)
+    return f" exited with {''.join(exited)}" if exited else f": {errors.describe(error)}"
 
 
 def failed_starts(task: api.Task) -> int:

@@ -8,6 +8,7 @@ from swarmd.api import tasks, times
 from swarmd.api.protos.programs_pb2 import Program
 from swarmd.api.protos.states_pb2 import ListStatesRequest, ReplicaState, ServiceState
 from swarmd.rules import labels
+from swarmd.rules.display import errors
 from swarmd.rules.jobs import runs
 from swarmd.rules.lifecycle import stopping
 from swarmd.rules.replicas import failures
@@ -36,6 +37,8 @@ def program(summary: Summary, replica: Replica | None = None, limit: int = 0) ->
     service, replicas = summary.service, [replica] if replica else summary.replicas
     known = map(failures.last, replica.slot.history) if replica else summary.known_failures
     state = _convert(summary, replicas, filter(None, known), limit)
+    if state.last_failure.err:
+        state.last_failure.err = errors.describe(state.last_failure.err)
     if replica:
         state.name, state.state, state.reason = replica.name, replica.state, replica.reason
         state.running, state.desired = int(replica.is_serving), 1

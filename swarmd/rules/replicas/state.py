@@ -6,11 +6,12 @@ from enum import Enum, StrEnum, auto
 from typing import Final, NamedTuple
 
 from swarmd import api
-from swarmd.api import conditions, services, tasks, times
+from swarmd.api import conditions, nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.task_labels import StartReason, TaskLabel
 from swarmd.api.tasks import Impairment
 from swarmd.rules import defaults, supervisor_programs
+from swarmd.rules.display import errors
 from swarmd.rules.jobs.outcomes import describe_interruption
 from swarmd.rules.lifecycle import moves, task_restarts
 from swarmd.rules.replicas import failures, loops
@@ -140,13 +141,23 @@ class Replica:
 
 
 def _error(replica: Replica) -> str:
-    return replica.status.err or replica.status.message
+    status = replica.status
+    if not status.err and status.state <= _Task.ASSIGNED:  # The message is the scheduler's.
+        return "starting"
+    return errors.describe(status.err or status.message)
+
+
+def _describe_outage(replica: Replica) -> str:
+    if nodes.leads_without_agent(replica.slot.facts.nodes.get(replica.task.node_id)):
+        return "swarmd is not supervising it: see `swarmd logs` on its server"
+    return errors.describe(replica.status.err) or "its server is down"
 
 
 def _last_error(replica: Replica) -> str:
     failure = failures.newest(map(failures.last, replica.slot.history))
     breaker = replica.slot.facts.breaker
-    return failure.err if failure else breaker.reason if breaker else "its tasks were deleted"
+    error = failure.err if failure else breaker.reason if breaker else "its runs were deleted"
+    return errors.describe(error)
 
 
 def _exit(replica: Replica) -> str:
@@ -256,13 +267,13 @@ RULES: Final[tuple[Rule, ...]] = (
         "It has lost its node, and is not restarted",
         lambda r: not r.slot.active,
         State.FAILED,
-        lambda r: r.status.err or "its node was lost, and it will not be restarted",
+        lambda r: errors.describe(r.status.err) or "its server was lost; not restarted",
     ),
     Rule(
         "Its node is down",
         lambda r: r.impairment is Impairment.UNREACHABLE,
         State.UNREACHABLE,
-        lambda r: r.status.err or "its node is down",
+        _describe_outage,
     ),
     Rule(
         "Its supervisord.conf stack waits for its systemd unit, or supervisord runs that file",
@@ -407,7 +418,7 @@ RULES: Final[tuple[Rule, ...]] = (
         "It waits for its previous task to stop",
         _is_held,
         State.STARTING,
-        lambda r: r.status.err or "waiting for the previous task to stop",
+        lambda r: errors.describe(r.status.err) or "waiting for the previous process to stop",
     ),
     Rule("It is being scheduled, prepared or started", lambda _: True, State.STARTING),
 )

@@ -9,7 +9,7 @@ from swarmd.api import nodes, services, tasks, times
 from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.revisions_pb2 import Revision
 from swarmd.rules import defaults, labels
-from swarmd.rules.display import commits
+from swarmd.rules.display import commits, errors
 from swarmd.rules.display.runs import describe, describe_failure, describe_last
 from swarmd.rules.jobs import due_times, outcomes, runs
 from swarmd.rules.lifecycle import breakers, stopping, task_restarts
@@ -163,7 +163,7 @@ def _describe_worst(summary: Summary) -> str:
 
 
 def _message(summary: Summary) -> str:
-    return summary.service.update_status.message
+    return errors.describe(summary.service.update_status.message)
 
 
 def _describe_stop(summary: Summary) -> str:
@@ -357,7 +357,7 @@ RULES: Final[tuple[Rule, ...]] = (
             and not outcomes.of_run(s.service, s.facts.tasks)
         ),
         State.PENDING,
-        lambda _: "no suitable node",
+        lambda _: "no server can run it",
     ),
     Rule(
         "It is between scheduled runs",
@@ -384,14 +384,17 @@ RULES: Final[tuple[Rule, ...]] = (
         _message,
     ),
     Rule(
-        "A replica has no task yet", _lacks_replicas, State.STARTING, lambda _: "creating its tasks"
+        "A replica has no task yet",
+        _lacks_replicas,
+        State.STARTING,
+        lambda _: "creating its replicas",
     ),
     Rule("It has replicas", lambda s: s.replicas),
     Rule(
         "It is a global service, and no node can run it",
         lambda s: services.is_global(s.service),
         State.PENDING,
-        lambda _: "no suitable node",
+        lambda _: "no server can run it",
     ),
     Rule("It is a job with nothing to run", lambda _: True, State.COMPLETE, lambda _: ""),
 )

@@ -74,7 +74,7 @@ def directories_of(spec: api.ServiceSpec) -> list[str]:
 
 def advice(replica: str, host: str = "NODE") -> str:
     return (
-        f"to use the files on a node: swarmctl data move --no-copy {replica} {host}; to start"
+        f"to use the files on a server: swarmctl data move --no-copy {replica} {host}; to start"
         f" without them: swarmctl data move --empty {replica} {host}"
     )
 

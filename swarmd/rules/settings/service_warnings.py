@@ -194,7 +194,7 @@ def _setup_variables(spec: api.ServiceSpec) -> Iterator[str]:
 
 def _sandbox(spec: api.ServiceSpec) -> Iterator[str]:
     if options.of_service(spec).sandbox and not spec.task.container.user:
-        yield "the sandboxed task runs as root and can read root's files in /etc; set its user"
+        yield "the sandboxed program runs as root and can read root's files in /etc; set its user"
 
 
 def _host_process(spec: api.ServiceSpec) -> Iterator[str]:
@@ -203,8 +203,8 @@ def _host_process(spec: api.ServiceSpec) -> Iterator[str]:
     starts_first = api.UpdateConfig.START_FIRST in (spec.update.order, spec.rollback.order)
     if starts_first and traits.of_spec(spec).locks_data:
         yield (
-            "start-first is ignored: a task locks its data and state directories; use stop-first,"
-            " or --shared-data if two processes can safely use the same data"
+            "start-first is ignored: a replica locks its data and state directories; use"
+            " stop-first, or --shared-data if two processes can safely use the same data"
         )
     driver = spec.task.log_driver
     supported = log_drivers.OPTIONS.get(driver.name)

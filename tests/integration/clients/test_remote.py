@@ -130,7 +130,7 @@ def test_deployer_ships_and_rolls_back_the_tutorial_stack(site: Site):
     with laptop.spawn(*deploy) as process:
         read_until(process.stdout, "Creating service")
         with site.net.partition(laptop.host):  # only ssh's keepalives can detect this
-            read_until(process.stderr, "Waiting up to 60 s for a manager")
+            read_until(process.stderr, "Waiting up to 60 s for swarmd")
         output = process.communicate()
         assert 0 == process.returncode, output
     laptop.run("tee", "ca.crt", stdin=laptop.run(*ctl, "proxy", "ca").stdout)
@@ -161,7 +161,7 @@ def test_logs_continue_on_another_manager(site: Site, tail: str):
         output = "".join(process.stdout.readline() for _ in range(5))
         site.second.__exit__()
         try:
-            read_until(process.stderr, "Waiting up to 60 s for a manager")
+            read_until(process.stderr, "Waiting up to 60 s for swarmd")
             latest = int(site.as_root("logs", "--raw", "--tail=1", "counter"))
             output += read_until(process.stdout, str(latest + 20))
         finally:
@@ -180,7 +180,10 @@ def test_context_skips_unusable_hosts(site: Site):
     result = laptop.run(*inspect)
     assert site.second.node.id == result.stdout.strip()
     assert f"skipped {admin.pw_name}@10.0.0.1:23: connection refused" in result.stderr
-    assert f"skipped {admin.pw_name}@10.0.0.3: this node is not a manager" in result.stderr
+    assert (
+        f"skipped {admin.pw_name}@10.0.0.3: swarmd is starting there, or runs as a worker"
+        in result.stderr
+    )
     assert "" == laptop.run(*inspect).stderr
 
 
@@ -222,7 +225,7 @@ def test_files_and_streams(site: Site):
 def test_daily_commands_through_a_follower(site: Site):
     swarmd = f"SWARM_HOST={site.second.url(site.admin)}", "swarmd"
     site.as_root("service", "create", "--name=idle", "--update-monitor=1ms", "host", "sleep", "1d")
-    assert site.laptop.run(*swarmd, "stop", "idle").stdout.startswith("Stopped idle on node2")
+    assert site.laptop.run(*swarmd, "stop", "idle").stdout.startswith("Stopped idle through node2")
     assert site.laptop.run(*swarmd, "status", "idle", status=3).stdout.startswith("idle: stopped")
     assert "remote" in site.laptop.run(*swarmd, "start", "x", "--", "true", status=2).stderr
     assert site.laptop.run(*swarmd, "rm", "idle").stdout == "Removed idle\n"

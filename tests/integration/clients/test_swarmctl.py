@@ -82,7 +82,7 @@ def test_unschedulable_service_reports_reason(node: RealNode) -> None:
     unsatisfiable = ("--constraint", "node.labels.zone==moon", "--timeout", "1")
     result = node.ctl("service", "create", "--name", "lost", *SLEEP, *unsatisfiable)
     assert "swarmctl node update --label-add zone=moon NODE" in error_line(result)
-    assert "scheduling constraints not satisfied on 1 node" in result.stderr
+    assert "node.labels.zone==moon (is not set)" in result.stderr
     output_lines(node.ctl("service", "rm", "lost"))
 
 

@@ -66,8 +66,8 @@ def shell(node):
         ("stop web.1 web.3", 1, "shop_web has no replica 3"),
         ("rm blog web", 1, "needs the full name of web: shop_web"),
         ("rm shop_web.1", 1, "shop_web.1 is a replica"),
-        ("stop web --tasks", 2, "--tasks applies to the node"),
-        ("start web --autolock", 2, "--autolock applies to the node"),
+        ("stop web --tasks", 2, "--tasks applies to swarmd itself"),
+        ("start web --autolock", 2, "--autolock applies to swarmd itself"),
         ("start shop -- sleep 1d", 1, "shop already exists"),
         ("start new sleep 1d", 1, "start NAME -- COMMAND"),
         ("logs wbe", 1, "no program is named wbe: did you mean web?"),
@@ -180,7 +180,7 @@ def test_status_without_a_manager(node, shell):
     wait(lambda: "shop_web" in json.dumps(node.report))
     with suspend([node.pid, node.worker_pid("manager")]):
         verdict, *rows = shell.run("status --check", 4).splitlines()
-    assert "the manager is not responding" in verdict
+    assert "swarmd is not responding" in verdict
     assert ["shop_web", "running", "2/2"] in [row.split()[:3] for row in rows]
 
 

@@ -222,7 +222,7 @@ def test_command_moves_to_a_file(node, shell):
     [
         ("compose.yml", "services: {web: {command: a}}", "add `image: host`"),
         ("compose.yml", "services: {web: {build: .}}", "does not build images"),
-        ("compose.yml", "services: {db: {image: redis}}", "no node has Docker Engine"),
+        ("compose.yml", "services: {db: {image: redis}}", "no server has Docker Engine"),
         ("Procfile", "web: npm start", "is a Procfile: run each"),
         ("ecosystem.config.js", "module.exports = {apps: []}", "is a PM2 file: run each"),
         ("web.service", "[Service]\nExecStart=/bin/sleep 1d", "stack from-systemd web.service"),
@@ -249,7 +249,7 @@ def test_deleted_directory_is_an_error(shell):
 def test_first_deployment_names_the_command_that_starts_a_node():
     with RealNode() as node:
         node.environment["SWARMD_LISTEN_CONTROL_API"] = str(node.socket)
-        assert "no node yet: run `swarmd start`" in Shell(node, node.root).run("deploy", 1)
+        assert "not been started yet: run `swarmd start`" in Shell(node, node.root).run("deploy", 1)
 
 
 JOB = "deploy: {mode: replicated-job}"

@@ -355,7 +355,7 @@ def test_operator_cannot_read_the_variables(node, shell):
         ("start app --env-fiel x -- true", 2, "Did you mean '--env-file'"),
         ("start app --env-file none -- true", 1, "cannot read --env-file none"),
         ("start app --image redis -- true", 2, "--image does not apply"),
-        ("start app --label a=b -- true", 2, "--label applies to the node"),
+        ("start app --label a=b -- true", 2, "--label applies to swarmd itself"),
         ("start app --replicas 2 -d '' -- true", 2, "an empty path cannot be a directory"),
         ("start example.com -- true", 1, "as in example-com"),
         ("start app -- A=1 true", 1, "--env NAME=VALUE"),

@@ -54,7 +54,7 @@ def test_files_are_restored_while_the_replica_is_stopped_or_waits(one):
     (path / "starts").unlink()
     ctl(one, "service", "start", "--detach", "db")
     wait_error(one, "db", "has been emptied on one")
-    assert "suitable node" not in ctl(one, "explain", "db")
+    assert "about to start" not in ctl(one, "explain", "db")
     assert "has been emptied" in refusal(one, "exec", "--one-off", "db", "true")
     shutil.copy(saved / "starts", path)
     wait_error(one, "db", "may be incomplete")

@@ -80,10 +80,7 @@ def test_tag_is_resolved_again_only_with_image_flag(node: RealNode, registry: Ap
     ctl(node, "service", "update", "--detach", "--image", registry.app, "app")
     assert new == service_image(node, "app")
     again = ctl(node, "service", "update", "--detach", "--image", registry.app, "app")
-    assert (
-        "app is already up to date: nothing changed; use --force to restart its tasks\n"
-        == again.stderr
-    )
+    assert "app is already up to date: nothing changed; use --force to restart it\n" == again.stderr
     ctl(node, "service", "rollback", "--detach", "app")
     assert old == service_image(node, "app")
     ctl(node, "service", "update", "--detach", "--no-resolve-image", "--image", registry.app, "app")
@@ -138,5 +135,5 @@ def test_docker_credentials_are_used_to_resolve_tags(node: RealNode, registry: A
 def test_unreachable_registry_leaves_image_unpinned(node: RealNode):
     image = f"127.0.0.1:{free_port()}/mine"
     result = ctl(node, "service", "create", "--detach", "--name", "mine", image)
-    assert f"{image} is not pinned, so each node resolves the tag independently" in result.stderr
+    assert f"{image} is not pinned, so its tag is resolved again at each start" in result.stderr
     assert image == service_image(node, "mine")

@@ -78,7 +78,7 @@ def test_stack_is_previewed_deployed_and_rolled_back(node, tmp_path):
         "Unchanged service shop_migrate",
         "  ~ env TOKEN: (hidden)",
         "  ~ secret key: shop_key -> shop_key.2",
-        "  Replaces 2 tasks: shop_web.1 on one, shop_web.2 on one",
+        "  Replaces 2 replicas: shop_web.1 on one, shop_web.2 on one",
         "  Adds 1 replica",
     } <= set(plan.splitlines())
     assert "Would" not in deploy(node, tmp_path, "--dry-run shop", 1).stdout

@@ -201,7 +201,7 @@ def test_copied_state_directory_leaves_the_containers_alone(dockerd: Dockerd) ->
         original.run()
         service = create(original, "kept", **busybox("sleep", "1000"))
         wait_running(original, service, 1)
-        warning = "1 task is still running, but nothing restarts it"
+        warning = "1 process is still running, but nothing restarts it"
         assert warning in original.swarmd("stop").stdout
         original.wait_exit()
         assert warning in original.log

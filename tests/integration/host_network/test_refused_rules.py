@@ -30,7 +30,7 @@ def test_error_appears_in_every_command(site, tmp_path):
             result = node.swarmd(name)
             assert (status, True) == (result.returncode, ERROR in result.stdout), result.stdout
         assert "cannot load the table inet swarmd-filter" in result.stdout
-        assert ERROR in site.ctl("explain", "late").partition("Task errors:\n")[2].splitlines()[0]
+        assert ERROR in site.ctl("explain", "late").partition("Errors:\n")[2].splitlines()[0]
         wait(lambda: ERROR in alerts.read_text().partition("node.degraded")[2], "the alert")
         assert not started.exists()
     wait(started.exists, "the task")

@@ -19,7 +19,7 @@ def test_node_runs_under_existing_supervisord() -> None:
         assert old_pid != node.pid
         assert tasks == node.wait_running(service, 1)
         assert "node is ready" in node.swarmd("logs").stdout
-        assert "swarmd is stopped\n1 task is still running" in node.swarmd("stop").stdout
+        assert "swarmd is stopped\n1 process is still running" in node.swarmd("stop").stdout
         assert not node.pid  # supervisord does not restart it
         plain_start = [sys.executable, "-m", "swarmd", "start", f"--state-dir={node.state_dir}"]
         started = node._run_command(plain_start)

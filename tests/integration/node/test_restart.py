@@ -23,7 +23,7 @@ def test_restart_keeps_options_and_switches_to_invoking_version() -> None:
         assert "is already running" in node.swarmd("start").stdout
         service = node.create_service("sleep", "1000", replicas=2)
         tasks = node.wait_running(service, 2)
-        assert "2 tasks are still running" in node.swarmd("stop").stdout
+        assert "2 processes are still running" in node.swarmd("stop").stdout
 
         plain_start = [sys.executable, "-m", "swarmd", "start", f"--state-dir={node.state_dir}"]
         started = node._run_command(plain_start)
@@ -41,7 +41,7 @@ def test_restart_keeps_options_and_switches_to_invoking_version() -> None:
         assert tasks == node.wait_running(service, 2)
 
         assert ExitStatus.CLEAN == node.swarmd("stop").returncode
-        assert "2 tasks stopped" in node.swarmd("stop", "--tasks").stdout
+        assert "2 processes stopped" in node.swarmd("stop", "--tasks").stdout
 
 
 @pytest.mark.parametrize("options", [["--tasks"], []])
@@ -59,7 +59,7 @@ def test_results_of_unwatched_jobs_outlast_supervisord(tmp_path, options) -> Non
             assert 0 == created.returncode, created.stderr
         wait(lambda: len(active()) == 2, "both jobs")
         started = {task.id for task in active()}
-        assert "2 tasks are still running" in node.swarmd("stop").stdout
+        assert "2 processes are still running" in node.swarmd("stop").stdout
         go.touch()
         wait(lambda: not count_tasks(StateDir(node.state_dir)), "the end of both jobs")
         supervisord = node.supervisord_pid()

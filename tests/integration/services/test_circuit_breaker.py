@@ -13,7 +13,7 @@ from tests.support.nodes.cluster import RealNode, wait
 from tests.support.objects import builders
 
 NUMBERS = itertools.count(1)  # for unique service names
-FAILING = r"failing: failed \d+ times: task: non-zero exit \(3\)"
+FAILING = r"failing: failed \d+ times: exit 3"
 
 
 @pytest.fixture(scope="module")
@@ -109,7 +109,7 @@ def test_explain_lists_failed_filters_per_node(node: RealNode):
 
 def test_explain_rejects_unknown_name(node: RealNode):
     result = node.ctl("explain", "nothing")
-    assert (1, "Error: task, service or node nothing not found") == (
+    assert (1, "Error: program nothing not found") == (
         result.returncode,
         result.stderr.strip(),
     )

@@ -101,7 +101,7 @@ def test_rotation_replaces_the_task_despite_a_reload_signal(node):
     service_id = deploy(node, "blog")
     changed = write(node, "ci.env", b"TEST_DATABASE_URL=planned")
     plan = ctl(node, f"stack deploy -c {node.root}/compose.yml --env-file {changed} --dry-run blog")
-    assert "Replaces 1 task" in plan
+    assert "Replaces 1 replica" in plan
     deploy(node, "blog", "deployed")
     assert "deployed" == variables_of(node, service_id)["URL"]
     ctl(node, "secret update blog_db", write(node, "value", b"rotated\r\n"))

@@ -117,7 +117,7 @@ secrets: {key: {file: ./key}}
     client(*deploy)
     wait(lambda: len(node.running()) == 3, "three tasks")
     before = node.running()
-    assert "no task is attached to shop_back" in client(*deploy).stderr
+    assert "nothing is attached to shop_back" in client(*deploy).stderr
     assert before == node.running(), "redeploying must not restart tasks"
     assert {"shop_db 1/1", "shop_web 2/2"} == set(
         client("stack", "services", "--format={{.Name}} {{.Replicas}}", "shop").stdout.splitlines()

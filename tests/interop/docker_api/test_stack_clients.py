@@ -193,7 +193,7 @@ def test_both_clients_treat_a_docker_worker_alike(net, tmp_path):
             assert "attached to st_native" not in warnings
             assert "no node matches node.labels.a==b yet" in warnings
             assert "network st_native: driver option 'unknown' is ignored" in warnings
-            assert "port 7000 is published on the nodes that run a task" in warnings
+            assert "port 7000 is open only where the program runs" in warnings
         assert_unchanged(node, before)
         assert tasks == node.settled()
 

@@ -108,7 +108,7 @@ def test_reboots_fail_no_request_and_resume_after_a_killed_client(cloud, servers
     assert client.check(AVAILABILITY).split() == ["Active"] * 3
     assert len(set(placement(client, "shop_web"))) == 2
     assert set(client.check("swarmctl service ps files --format '{{.Node}}'").split()) == {"node1"}
-    assert "its node is about to reboot" in client.check("swarmctl explain shop_web")
+    assert "its server is about to reboot" in client.check("swarmctl explain shop_web")
     for address in ADDRESSES:
         client.check(f"{request(address)} | grep book; {CURL} {address}/swarmd-health")
 

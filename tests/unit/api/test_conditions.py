@@ -138,6 +138,11 @@ def test_lost_task_names_its_engine():
     assert "supervisord" == TaskCondition.LOST_WITH.detail(status)
 
 
+def test_older_managers_read_the_only_node_as_a_pin():
+    status = api.TaskStatus(err="pinned to box (the only node: unsupported platform on 1 node)")
+    assert {TaskCondition.PINNED, TaskCondition.ONLY_NODE} == held(TaskCondition, status)
+
+
 def test_older_managers_read_a_lost_port_as_loopback_only():
     status = api.TaskStatus(err=TaskCondition.LOST_PORT.text("::1", 80, "::"))
     assert status.err.endswith("make the program listen on ::, as its predecessor did")
@@ -198,7 +203,7 @@ def test_every_condition_and_label_has_a_released_example():
     examples = {*ERRORS.values(), *MESSAGES.values(), *NODES.values()}.union(*UPDATES.values())
     # These are in the previous tests.
     examples |= {TaskCondition.DATA_LOCKED, TaskCondition.DATA_WAIT, TaskCondition.NODE_REMOVED}
-    examples |= {TaskCondition.LOST_PORT, TaskCondition.UNIT_LOST}
+    examples |= {TaskCondition.LOST_PORT, TaskCondition.UNIT_LOST, TaskCondition.ONLY_NODE}
     assert {None, *TaskCondition, *UpdateCondition, *NodeCondition} == examples
     labels = {label.key for name, label in vars(TaskLabel).items() if name.isupper()}
     assert labels == {key for _, key, _, _ in LABELS}

@@ -91,11 +91,11 @@ def test_agent_report_keeps_the_manager_address():
     ("facts", "running", "reason"),
     [
         (FIRST, {"manager"}, "waiting for a certificate"),
-        (MANAGER, set(), "waiting for manager and agent"),
-        (MANAGER, {"manager"}, "waiting for agent"),
+        (MANAGER, set(), "waiting for its API and agent"),
+        (MANAGER, {"manager"}, "waiting for its agent"),
         (MANAGER, {"agent", "manager"}, ""),
         (WORKER, {"agent"}, ""),
-        (WORKER, {"manager"}, "waiting for agent"),
+        (WORKER, {"manager"}, "waiting for its agent"),
     ],
 )
 def test_readiness_requires_all_required_subprocesses(facts, running, reason):

@@ -29,9 +29,9 @@ DOWN = WorkerState("manager", Phase.BACKOFF, reason="I/O error")
 @pytest.mark.parametrize(
     ("phase", "workers", "expected"),
     [
-        (NodePhase.STARTING, [DOWN, AGENT], ("starting", False, "waiting for manager (I/O error)")),
+        (NodePhase.STARTING, [DOWN, AGENT], ("starting", False, "waiting for its API (I/O error)")),
         (NodePhase.READY, [MANAGER, AGENT], ("ready", True, "")),
-        (NodePhase.READY, [DOWN, AGENT], ("degraded", False, "waiting for manager (I/O error)")),
+        (NodePhase.READY, [DOWN, AGENT], ("degraded", False, "waiting for its API (I/O error)")),
         (NodePhase.STOPPING, [MANAGER, AGENT], ("stopping", False, "")),
         (NodePhase.CLOSED, [], ("stopped", False, "")),
     ],

@@ -118,7 +118,7 @@ class ArtifactCache:
         info = directory.stat()
         if uid not in (0, info.st_uid) and not (info.st_mode & stat.S_IXOTH or info.st_gid == gid):
             raise ArtifactError(
-                f"{directory} belongs to user {info.st_uid}, but the task runs as user {uid}:"
+                f"{directory} belongs to user {info.st_uid}, but the program runs as user {uid}:"
                 f" run `chown -R {uid}:{gid} {directory}`"
             )
         return True
@@ -380,7 +380,7 @@ async def _run_installer(
         raise ArtifactError(last_line)
     if code:
         cause = f"was killed by signal {-code}" if code < 0 else f"exited with {code}"
-        raise ArtifactError(f"the installer {cause}; the node's log may have details")
+        raise ArtifactError(f"the installer {cause}; `swarmd logs` may have details")
 
 
 async def _read_progress(output: asyncio.StreamReader) -> bytes:

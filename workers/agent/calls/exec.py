@@ -54,9 +54,9 @@ class ExecHandler:
     def _controller(self, task_id: str) -> RunsCommands:
         manager = next((item for item in self._tasks.managers() if item.task.id == task_id), None)
         if manager is None or manager.controller is None or manager.status.state not in _STARTED:
-            raise FailedPreconditionError(f"task {task_id} is not running")
+            raise FailedPreconditionError(f"{task_id} is not running")
         if not isinstance(manager.controller, RunsCommands):
-            raise UnimplementedError(f"task {task_id} cannot run commands")
+            raise UnimplementedError(f"{task_id} cannot run commands")
         return manager.controller
 
 

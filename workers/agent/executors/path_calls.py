@@ -31,7 +31,7 @@ from workers.common.reconcile import Failures
 STALL_SECONDS: Final = 3.0
 """How long a call may take before it is reported."""
 THREADS_PER_QUEUE: Final = 4
-_UNNAMED: Final = "this node's disk"
+_UNNAMED: Final = "this server's disk"
 _T = TypeVar("_T")
 _next_moment: Final = itertools.count().__next__
 

@@ -52,7 +52,7 @@ class DependencySet:
             names = ", ".join(missing)
             if self.is_complete:
                 raise RejectedError(TaskCondition.MISSING_PAYLOAD.text(names))
-            raise TemporaryError(f"waiting for a manager to send {names}")
+            raise TemporaryError(f"waiting for swarmd to deliver {names}")
         return Dependencies(secrets, configs)
 
     def missing(self, task: api.Task) -> list[str]:

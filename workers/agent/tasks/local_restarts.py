@@ -262,7 +262,7 @@ class LocalRestarts:
 
     def _obstacle(self, task: api.Task, pending: _Exit) -> str:
         if (pending.is_boot_run or self.needs_confirmation(task)) and self._expects_own_manager():
-            return "is waiting for this node's manager to start"
+            return "is waiting for swarmd to start"
         if reason := self._why_manager_is_needed(task, pending):
             return reason
         is_recent = self._clock.monotonic() - pending.noticed_at < _DEPENDENCY_TIMEOUT_SECONDS

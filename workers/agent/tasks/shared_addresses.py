@@ -107,13 +107,13 @@ def shared_port(task: api.Task, ports: frozenset[int], own: Listeners) -> Addres
 
 
 def path_error(path: str) -> str:
-    return f"task: cannot start beside the previous task, which has bound {path} itself: {_FIX}"
+    return f"task: cannot start beside the previous process, which has bound {path} itself: {_FIX}"
 
 
 def port_error(ports: Collection[int], *, is_host_process: bool) -> str:
     names = ", ".join(map(str, sorted(ports)))
     fix = _PORT_FIX if is_host_process else _CONTAINER_FIX
-    return f"another task of the service has port {names}: {fix}"
+    return f"another replica has port {names}: {fix}"
 
 
 def _text(task: api.Task) -> str:

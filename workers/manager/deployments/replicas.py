@@ -6,6 +6,7 @@ from swarmd import api
 from swarmd.api import services, tasks
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules.display import errors
 from swarmd.rules.lifecycle import moves, stopping
 from swarmd.rules.releases.verdicts import Progress, Verdict
 from swarmd.store import ReadTx, WriteTx, by
@@ -76,7 +77,10 @@ def evaluate(tx: ReadTx, member: Deployment.Member, service: api.Service) -> Pro
     outcome = moves.outcome(old, slot, tx.nodes.get(old.node_id))
     state, new = outcome.state, outcome.successor
     ended = [t for t in slot if tasks.created(t) > tasks.created(old) and tasks.has_outcome(t)]
-    last, reasons = slots.newest(ended) if ended else None, tuple(filter(None, [outcome.error]))
+    last, reasons = (
+        slots.newest(ended) if ended else None,
+        tuple(filter(None, [errors.describe(outcome.error)])),
+    )
     has_completed = state is moves.State.STOPPED and last and not last.status.err
     if has_completed or (state is moves.State.DONE and new is not None):
         is_final = new is None or tasks.is_terminal(new)

@@ -328,7 +328,7 @@ def _evaluate(
     elif change != Deployment.SCALE and _awaits_update(tx, stored, current):
         progress = _as_waiting(progress)
     elif services.is_per_node(service) and not (progress.desired or progress.is_final or down):
-        warning = f"{service.spec.annotations.name} has no tasks yet: no available node is suitable"
+        warning = f"{service.spec.annotations.name} is not running yet: no server can run it"
     warning = warning or reports.describe_unreachable_port(service, progress)
     new = [task for task in current if tasks.created(task) >= since]
     return Status(
@@ -440,7 +440,7 @@ def _evaluate_exits(
         name = service.spec.annotations.name
         warning = f"{', '.join(hosts)} cannot be reached; {name} may still be running there"
     if any(nodes.leads_without_agent(tx.nodes.get(node_id)) for node_id in node_ids):
-        reason = "it keeps running until its node's agent works again"
+        reason = "it keeps running until swarmd supervises it again"
         return Status(service, Progress(Verdict.FAILED, 0, 1, reasons=(reason,), is_final=True))
     return Status(service, Progress(Verdict.CONVERGED, 0, 0, is_final=True), warning)
 

@@ -206,9 +206,7 @@ class Tracker:
         # Only the manager that received the specs can store them.
         unstored = [member.name for member in pending if not member.staged]
         if unstored and self._age("", "pending", len(unstored)) >= _UNSTORED_SECONDS:
-            return Fail(
-                f"the manager stopped before it had stored {unstored[0]}: run the command again"
-            )
+            return Fail(f"swarmd stopped before it had stored {unstored[0]}: run the command again")
         return None
 
     def _classify(

@@ -38,6 +38,8 @@ class DataWaits:
             limit = f" for up to {times.format_duration(seconds)}"
         else:
             self.discard(task.id)
+        if len(tx.nodes) == 1:
+            return TaskCondition.ONLY_NODE.text(node.description.hostname or node.id, obstacle)
         return TaskCondition.PINNED.text(
             f"{node.description.hostname or node.id} ({nodes.why_unavailable(node) or obstacle})"
             f"{limit} because its data is there; to let it move without its files:"

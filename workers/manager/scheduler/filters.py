@@ -13,6 +13,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import images, networks, nodes, tasks
+from swarmd.api.conditions import Rejection
 from swarmd.rules.networking import listening
 from swarmd.rules.runtime import confinement
 from swarmd.rules.scheduling import pairs
@@ -102,7 +103,7 @@ def explain(rejected: Iterable[Rejected]) -> str:
 
 
 _NOT_STANDBY: Final = Filter(lambda node: not pairs.is_standby(node.node), "{} on standby", "pair")
-_READY: Final = Filter(lambda node: node.ready, "{} not available for new tasks", "ready")
+_READY: Final = Filter(lambda node: node.ready, Rejection.NOT_READY.text("{}"), "ready")
 _DOCKER_RUNS: Final = Filter(
     lambda node: ProblemKind.CONTAINERS not in node.problems,
     "Docker Engine is unreachable on {}",
@@ -110,7 +111,7 @@ _DOCKER_RUNS: Final = Filter(
 )
 _NEEDS_HOST: Final = Filter(
     lambda node: EngineKind.SUPERVISOR in node.engines,
-    "no engine for host tasks on {}",
+    Rejection.NO_SUPERVISOR.text("{}"),
     EngineKind.SUPERVISOR,
 )
 _NEEDS_DOCKER: Final = Filter(
@@ -121,7 +122,7 @@ _NEEDS_DOCKER: Final = Filter(
 
 
 def _resources(demand: Demand) -> Filter | None:
-    message = "insufficient resources on {}"
+    message = Rejection.RESOURCES.text("{}")
     cpus, memory = demand.nano_cpus, demand.memory_bytes
     if demand.generic:
         return Filter(lambda node: node.resource_capacity(demand) > 0, message)
@@ -327,7 +328,7 @@ def _max_replicas(demand: Demand) -> Filter | None:
     limit, service_id = demand.max_replicas, demand.group.service_id
     if not limit:
         return None
-    message = "max replicas per node limit exceed"  # SwarmKit's message, verbatim
+    message = Rejection.MAX_REPLICAS.text()
     return Filter(lambda node: node.by_service.get(service_id, 0) < limit, message)
 
 

@@ -450,7 +450,7 @@ def _temporary_obstacle(tx: ReadTx, task: api.Task, node: NodeInfo) -> str:
         other.id in node.tasks and not is_desired(other)
         for other in tx.tasks.find(by.slot(task.service_id, task.slot))
     )
-    return f"waiting for the previous task to stop on {hostname}" if stopping else ""
+    return f"waiting for the previous process to stop on {hostname}" if stopping else ""
 
 
 def _releases_pins(event: Any) -> bool:

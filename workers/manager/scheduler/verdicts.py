@@ -200,8 +200,8 @@ def _platform_name(platform: api.Platform) -> str:
 def _explain_host_ports(query: Query, node: NodeInfo) -> str:
     taken = [port for port in query.demand.ports if port in node.ports]
     holders = {
-        port: f"{query.service_name(reservation.demand.group.service_id)}, task {task_id}"
-        for task_id, reservation in node.tasks.items()
+        port: query.service_name(reservation.demand.group.service_id)
+        for reservation in node.tasks.values()
         for port in reservation.demand.ports
         if port in taken
     }
@@ -243,7 +243,7 @@ _DETAILS: Final[Mapping[str, Callable[[Query, NodeInfo], str]]] = {
     "health": lambda _, node: node.problems[ProblemKind.CONTAINERS],
     "pair": lambda _query, _node: "the host's other node is used until `swarmctl node convert`",
     "pin": lambda query, _node: (
-        "the task waits for its data" if query.obstacle else "the replica is pinned to another node"
+        "it waits for its data" if query.obstacle else "the replica is pinned to another node"
     ),
     "resources": _explain_resources,
     "plugin": _explain_plugins,

@@ -159,8 +159,8 @@ async def warn_about_placement_and_ports(control: Control, spec: api.ServiceSpec
     if ports and not await _has_mesh(control):
         numbers = ", ".join(str(port.published_port or port.target_port) for port in ports)
         warn(
-            f"port {numbers} is reserved but unreachable, because the cluster"
-            " has no routing mesh. Publish it in host mode instead: "
+            f"port {numbers} is reserved but unreachable, because there is"
+            " no routing mesh. Publish it in host mode instead: "
             "--publish published=PORT,target=PORT,mode=host"
         )
 
@@ -277,7 +277,7 @@ async def _update_if_changed(
     elif unmatched:
         raise SwarmError(f"nothing in {name} matches {unmatched}")
     else:
-        hint = "; use --force to restart its tasks" if flags["image"] else ""
+        hint = "; use --force to restart it" if flags["image"] else ""
         click.echo(f"{name} is already up to date: nothing changed{hint}", err=True)
     _print_warnings(service_warnings.of_spec(spec))
     stack = spec.annotations.labels.get(labels.STACK)

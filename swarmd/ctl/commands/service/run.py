@@ -58,8 +58,7 @@ def _check_runnable(service: api.Service, schedule: Schedule | None) -> None:
     name = service.spec.annotations.name
     if schedule is None and not services.is_job(service):
         raise FailedPreconditionError(
-            f"{name} is not a job and has no schedule: use `swarmd restart {name}` to"
-            " restart its tasks"
+            f"{name} is not a job and has no schedule: use `swarmd restart {name}` to restart it"
         )
     require_started(service)
     runs.check_enabled(service.spec)

@@ -135,7 +135,7 @@ async def _running_tasks(
         ]
     if not running:
         replicas.require_started(selection.service)
-        raise FailedPreconditionError(f"{selection.name} has no running task")
+        raise FailedPreconditionError(f"{selection.name} is not running")
     return sorted(running, key=lambda task: (task.slot, task.node_id))
 
 

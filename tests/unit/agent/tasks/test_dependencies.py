@@ -55,7 +55,7 @@ def test_per_task_secret_takes_precedence() -> None:
 
 def test_missing_object_is_temporary_until_a_complete_assignment() -> None:
     dependencies = DependencySet()
-    with pytest.raises(TemporaryError, match="waiting for a manager to send secret s1"):
+    with pytest.raises(TemporaryError, match="waiting for swarmd to deliver secret s1"):
         dependencies.for_task(task_with("s1"))
     assign(dependencies)
     with pytest.raises(RejectedError, match="not assigned to this node: secret s1, config c1"):

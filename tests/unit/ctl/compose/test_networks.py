@@ -150,7 +150,7 @@ def test_containers_without_their_default_network_are_reported():
         return list(excluded_node_warnings(result, [make_node("one", PROCESSES)]))
 
     (line,) = warnings("nginx")
-    assert "no task is attached to st_default" in line
+    assert "nothing is attached to st_default" in line
     assert [] == warnings("host")
 
 

@@ -58,7 +58,7 @@ def test_only_used_networks_are_created():
     assert LABELS | {"a": "b"} == dict(front.annotations.labels)
     assert ["shared"] == result.external["network"]
     assert ["host"] == [attachment.target for attachment in result.services["st_web"].task.networks]
-    assert "no task is attached to st_front, shared;" in result.notices[0]
+    assert "nothing is attached to st_front, shared;" in result.notices[0]
 
 
 def test_no_default_network_without_overlay_support():

@@ -15,12 +15,12 @@ def test_unsupported_features_are_reported():
     assert (
         "ignoring unsupported option build (web, db)",
         (
-            "there is no network driver: no task is attached to st_back; containers use their "
+            "there is no network driver: nothing is attached to st_back; containers use their "
             "engine's default network, and host processes use the host network"
         ),
         (
-            "0.yml:3: services.web.ports: there is no routing mesh: port 80 is published on the"
-            " nodes that run a task (mode=host), and on no others"
+            "0.yml:3: services.web.ports: there is no routing mesh: port 80 is open only where the"
+            " program runs (mode=host)"
         ),
     ) == result.notices
 

@@ -18,18 +18,18 @@ def make_placement(*nodes: NodeVerdict, count: int = 0) -> Placement:
 @pytest.mark.parametrize(
     ("placement", "expected"),
     [
-        (make_placement(), "no fit (swarmctl explain web)"),
+        (make_placement(), "cannot start: no fit (swarmctl explain web)"),
         (
             make_placement(verdict("vm", "drained")),
-            "no fit: vm is drained (swarmctl node activate vm)",
+            "cannot start: vm is drained (swarmctl node activate vm)",
         ),
         (
             make_placement(verdict("a", "down"), verdict("b", "down")),
-            "no fit: a, b are down (swarmctl explain web)",
+            "cannot start: a, b are down (swarmctl explain web)",
         ),
         (
             make_placement(verdict("a", "drained", "zone==x (unknown key)"), count=9),
-            "no fit: a: drained; zone==x (unknown key); and 8 more (swarmctl explain web)",
+            "cannot start: a: drained; zone==x (unknown key); and 8 more (swarmctl explain web)",
         ),
     ],
 )

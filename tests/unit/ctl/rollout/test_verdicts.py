@@ -202,7 +202,8 @@ def test_does_not_wait_for_long_restart_delay(final_state: State.ValueType, expe
 
 def test_pending_reason_is_reported():
     waiting = make_task(1, State.PENDING, "no suitable node (insufficient resources on 1 node)")
-    assert (waiting.status.err,) == evaluate(make_service(1), [waiting]).reasons
+    reason = "cannot start: not enough free resources for its reservation"
+    assert (reason,) == evaluate(make_service(1), [waiting]).reasons
 
 
 def test_unsupported_network_feature_fails_service():

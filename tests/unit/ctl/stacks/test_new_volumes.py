@@ -56,7 +56,7 @@ async def test_volume_on_two_nodes_needs_a_constraint():
 @pytest.mark.parametrize(
     ("mount", "pin", "text"),
     [
-        (EXTERNAL, "true", "no node reports the volume data"),
+        (EXTERNAL, "true", "no server reports the volume data"),
         ({"type": "BIND", "source": "/srv/db"}, "true", "any node that has /srv/db"),
     ],
 )

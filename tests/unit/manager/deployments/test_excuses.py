@@ -121,4 +121,4 @@ async def test_rollback_does_not_excuse_a_service_that_has_never_run(plane):
     await plane.wait(10)
     result = await plane.run(action=Deployment.ROLLBACK, revision=1, timeout_seconds=30)
     assert Deployment.FAILED == result.state
-    assert "no suitable node" in result.cause
+    assert "cannot start: scheduling constraints not satisfied" in result.cause

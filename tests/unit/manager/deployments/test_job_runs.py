@@ -283,7 +283,7 @@ async def test_global_run_waits_for_its_first_node(plane, ledger):
     await succeed(plane, spec)
     await plane.shut_down("a")
     await plane.wait(65)
-    assert (["schedule active"], "pending: no suitable node") == (history(plane), status(plane))
+    assert (["schedule active"], "pending: no server can run it") == (history(plane), status(plane))
     await plane.connect("a")
     assert ([("bill", 1)], ["schedule succeeded"]) == (ledger, history(plane))
 

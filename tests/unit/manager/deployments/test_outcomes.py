@@ -109,7 +109,7 @@ async def test_deployment_fails_if_a_task_cannot_start_for_ten_minutes(plane):
     deployment = await plane.finish(await plane.begin(unplaceable), 590)
     assert Deployment.RUNNING == deployment.state
     deployment = await plane.finish(deployment, 20)
-    assert deployment.cause.startswith("web: no progress for 10 minutes: no suitable node")
+    assert deployment.cause.startswith("web: no progress for 10 minutes: cannot start")
 
 
 @pytest.mark.parametrize(

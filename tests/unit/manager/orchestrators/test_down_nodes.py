@@ -241,7 +241,7 @@ async def test_pinned_task_names_the_command_that_releases_it(cluster, fields, f
 async def test_advice_for_a_lost_data_directory_keeps_the_option(cluster):
     task = await lose_node(cluster, service(labels={"swarmd.data-directory": "true"}))
     assert (
-        "pinned to a (down); to use the files on a node: swarmctl data move --no-copy web.1 NODE;"
+        "pinned to a (down); to use the files on a server: swarmctl data move --no-copy web.1 NODE;"
         " to start without them: swarmctl data move --empty web.1 NODE"
     ) == error(cluster, task)
 

@@ -120,7 +120,7 @@ async def test_port_conflict_names_holder(store):
     failures = await failed_filters(
         store, host_port(task), db, node("n1"), host_port(running(holder, "n1"))
     )
-    assert {"n1": {"host port": "8080/tcp is in use by database, task db-0"}} == failures
+    assert {"n1": {"host port": "8080/tcp is in use by database"}} == failures
 
 
 async def test_max_replicas_detail_has_count(store):

@@ -221,7 +221,7 @@ def well(service, history, answer="running"):
     return Case(service, history, answer, "converged", "")
 
 
-LOOP = f"failing: failed 3 times: {EXIT}", "failed", "service.crash-loop"
+LOOP = "failing: failed 3 times: exit 3", "failed", "service.crash-loop"
 LOST = tasks.engine_lost_message("t")
 CASES = {
     "one of two is stopped": Case(
@@ -270,24 +270,24 @@ CASES = {
     "exits with 0": Case(
         web(), [*clean_exits(6, 4, 2), held(3)], "failing: the program exits with 0", "failed"
     ),
-    "rejected": Case(web(), [*exits(2, state=S.REJECTED), held()], f"failing: {EXIT}", "failed"),
+    "rejected": Case(web(), [*exits(2, state=S.REJECTED), held()], "failing: exit 3", "failed"),
     "retries in an hour": Case(
-        web(restart=HOURLY), [*exits(2), held()], f"failing: {EXIT}", "failed"
+        web(restart=HOURLY), [*exits(2), held()], "failing: exit 3", "failed"
     ),
     "one of three has failed": Case(
         web(3, NEVER),
         [up(), *exits(9, slot=2), up(slot=3)],
-        f"failed: web.2: {EXIT}; not restarted",
+        "failed: web.2: exit 3; not restarted",
         "failed",
         "service.failed",
     ),
     "global task has failed": Case(
-        web(None, NEVER), exits(9, version=0), f"failed: {EXIT}", "failed", "service.failed"
+        web(None, NEVER), exits(9, version=0), "failed: exit 3", "failed", "service.failed"
     ),
     "lost with its node": Case(
         web(restart=NEVER),
         [up(desired=S.SHUTDOWN)],
-        "failed: its node was lost",
+        "failed: its server was lost",
         "failed",
         is_node_down=True,
     ),
@@ -298,7 +298,7 @@ CASES = {
         "failed",
     ),
     "job has failed": Case(
-        ended(runs.Run.FAILED), exits(-9), f"failed: {EXIT}", "failed", "job.failed"
+        ended(runs.Run.FAILED), exits(-9), "failed: exit 3", "failed", "job.failed"
     ),
     "job was interrupted": Case(
         ended(runs.Run.INTERRUPTED),
@@ -321,7 +321,9 @@ CASES = {
         "failed",
         "service.failed",
     ),
-    "no node for a global job": Case(global_job(), [], "pending: no suitable node", "converged"),
+    "no node for a global job": Case(
+        global_job(), [], "pending: no server can run it", "converged"
+    ),
     "nodes of a global job are gone": well(global_job(runs.Run.SUCCEEDED), [], "complete"),
     "schedule was removed": well(
         unscheduled(), [], "stopped: its schedule was removed; `swarmd restart web` runs it"
@@ -396,9 +398,13 @@ CASES = {
     "no port any more": well(web(), [up(message=UNOPENED)]),
     "port is not open": Case(web(ports=[80]), [up(message=UNOPENED)], f"starting: {UNOPENED}"),
     "no room": Case(
-        web(), [Run(S.PENDING, err="no suitable node", node="")], "pending: no suitable node"
+        web(),
+        [Run(S.PENDING, err="no suitable node", node="")],
+        "pending: cannot start: no server is ready",
     ),
-    "no node for a global service": Case(web(None), [], "pending: no suitable node", "converged"),
+    "no node for a global service": Case(
+        web(None), [], "pending: no server can run it", "converged"
+    ),
     "dependency": Case(web(options=NEEDS_DB), [held(0)], "waiting: waits until db is healthy"),
     "just exited": Case(web(), [Run(S.COMPLETE)], "backoff: exit 0; waiting to restart"),
     "restart delay": Case(
@@ -411,7 +417,7 @@ CASES = {
         web(), [up(desired=S.SHUTDOWN), held(0)], "starting: waiting for the previous"
     ),
     "preparing": Case(web(), [Run(S.PREPARING, message="preparing")], "starting: preparing"),
-    "no task yet": Case(web(2), [up()], "starting: creating its tasks"),
+    "no task yet": Case(web(2), [up()], "starting: creating its replicas"),
     "updating": Case(web(update=Update.UPDATING), [up()], "updating", alert=""),
     "canary": Case(canary(), [up()], "updating: its message", alert=""),
     "rolling back": Case(

@@ -65,10 +65,10 @@ def summarize(service, history, **fields):
         (web(), [*exits(6, 4, 2, version=0), Run(S.STARTING)], "starting"),
         (web(), [*exits(8, 6, 4), Run(S.SHUTDOWN, S.SHUTDOWN, ago=2), Run(S.STARTING)], "starting"),
         (web(), [*exits(906, 904, 902), Run(S.FAILED, err=LOST, uptime=900)], "backoff"),
-        (web(), [up(59, marks={"restart.failures": 3})], "failing: failed 3 times: its tasks were"),
+        (web(), [up(59, marks={"restart.failures": 3})], "failing: failed 3 times: its runs were"),
         (web(), [up(60, marks={"restart.failures": 3})], "running"),
         (web(), [*clean_exits(2), held(3)], "failing: the program exits with 0"),
-        (web(), [*clean_exits(6, 4), *exits(2), held(3)], f"failing: {EXIT}"),
+        (web(), [*clean_exits(6, 4), *exits(2), held(3)], "failing: exit 3"),
         (web(), [*clean_exits(90, 50, 2, uptime=20), held(3)], "backoff"),
         (web(), [*exits(2, state=S.REJECTED, marks={"skipped": 1}), held()], "backoff"),
         (web(), [*exits(2), Run(S.STARTING, marks={"restart.attempt": 1})], "starting"),
@@ -142,7 +142,7 @@ def test_replica_that_is_not_running_yet_is_a_problem_after_a_crash_or_a_stall(
 
 def test_task_on_a_down_node_does_not_count():
     summary = summarize(web(), [up()], is_node_down=True)
-    assert (summary.reason, summary.running) == ("its node is down", 0)
+    assert (summary.reason, summary.running) == ("its server is down", 0)
 
 
 @pytest.mark.parametrize(
@@ -210,7 +210,7 @@ def test_node_knows_a_final_exit_without_a_manager():
 
 
 def test_policy_is_blamed_only_if_it_forbids_a_restart():
-    assert summarize(web(), exits(9)).reason == EXIT
+    assert summarize(web(), exits(9)).reason == "exit 3"
 
 
 @pytest.mark.parametrize(

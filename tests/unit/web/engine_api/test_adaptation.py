@@ -27,8 +27,8 @@ def test_networks_are_dropped_and_ports_use_host_mode_without_overlay():
     for image in ("nginx", "host"):
         spec = make_spec(image, back)
         network_warning, port_warning = adapt(spec, {back.id: back}, has_overlay=False)
-        assert "no task is attached to back" in network_warning
-        assert "port 8080 is published on the nodes that run a task" in port_warning
+        assert "nothing is attached to back" in network_warning
+        assert "port 8080 is open only where the program runs" in port_warning
         assert ([], HOST) == (list(spec.task.networks), spec.endpoint.ports[0].publish_mode)
 
 

@@ -48,10 +48,10 @@ class Prober:
         except CheckError as error:
             return Result(passed=False, output=str(error))
         except ProcessLookupError:
-            return Result(passed=False, output="this node cannot find the task's process")
+            return Result(passed=False, output="swarmd cannot find the program's process")
         except OSError as error:
             if is_shortage(error) or error.errno in (errno.ENOENT, errno.EADDRINUSE):
-                raise TemporaryError(f"cannot connect to the task: {error.strerror}") from error
+                raise TemporaryError(f"cannot connect to the program: {error.strerror}") from error
             was_accepted = error.errno in (errno.ECONNRESET, errno.EPIPE)
             output = f"port {port}: {os.strerror(error.errno or 0)}"
             return Result(passed=was_accepted and not request.path, output=output)
@@ -62,7 +62,7 @@ class Prober:
     ) -> Result:
         """Like `check`, for a socket that the node holds and that other tasks may share."""
         assert request.socket is not None
-        problem = f"the task accepted no connection on {request.socket} within {seconds:g}s"
+        problem = f"the program accepted no connection on {request.socket} within {seconds:g}s"
         try:
             with contextlib.ExitStack() as cleanup:
                 async with time_limit(seconds):
@@ -82,7 +82,7 @@ class Prober:
             return Result(passed=False, output=str(error))
         except OSError as error:
             if is_shortage(error):
-                raise TemporaryError(f"cannot connect to the task: {error.strerror}") from error
+                raise TemporaryError(f"cannot connect to the program: {error.strerror}") from error
             return Result(passed=False, output=f"socket {request.socket}: {error.strerror}")
         return _judge(status, host)
 
@@ -117,7 +117,7 @@ async def _get(client: socket.socket, request: Request, host: str) -> int:
                 if received >= _MAX_HEAD_BYTES:
                     break
                 if not (data := await loop.sock_recv(client, 4096)):
-                    raise CheckError("the task closed the connection without an HTTP response")
+                    raise CheckError("the program closed the connection without an HTTP response")
                 received += len(data)
                 http.receive_data(data)
                 await asyncio.sleep(0)  # A flood of 1xx responses must not delay other tasks.

@@ -56,7 +56,7 @@ class Connector:
             await loop.sock_connect(client, (task.address, port))
             return client
         if not (listeners := table.listeners(port)):
-            raise CheckError(f"the task does not listen on port {port}")
+            raise CheckError(f"the program does not listen on port {port}")
         owned = listeners if task.has_own_network else await self._find_owned(task, listeners)
         with enter():
             client, server, listener = _bind(table, listeners, owned, port)

@@ -13,7 +13,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import nodes, services, tasks
-from swarmd.api.conditions import TaskCondition
+from swarmd.api.conditions import Rejection, TaskCondition
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.task_labels import TaskLabel
 from swarmd.rules import labels, volumes
@@ -349,6 +349,8 @@ def pin_message(tx: ReadTx, task: api.Task, node_id: str, reason: str = "", caus
     """Explain why a pinned task waits and how to release it; `reason` is the scheduler's."""
     node, service = tx.nodes.get(node_id), tx.services.get(task.service_id)
     hostname = node_id if node is None else node.description.hostname or node_id
+    if node and len(tx.nodes) == 1 and not pairs.awaits_engine(node, task):  # It cannot move.
+        return TaskCondition.ONLY_NODE.text(hostname, reason or Rejection.NOT_READY.text("1 node"))
     reason = "removed" if node is None else nodes.why_unavailable(node) or reason
     if nodes.leads_without_agent(node):  # The host and its data are intact.
         cause = "its agent is not running"

@@ -59,7 +59,7 @@ def _reason_to_wait(tx: ReadTx, service: api.Service, task: api.Task, delay_pass
     if options.of_service(service.spec).node_loss is NodeLoss.NEVER:
         return "; to replace it, drain or remove the node"
     if len(tx.nodes) == 1 and nodes.leads_without_agent(tx.nodes.get(task.node_id)):
-        return " because there is no other node"
+        return " because there is no other server"
     if len(tx.pauses):
         return f" while rescheduling is paused; to replace it: {node_loss.RESUME_COMMAND}"
     if (delay := delay_seconds(tx, service, task)) and not delay_passed:

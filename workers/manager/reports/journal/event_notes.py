@@ -71,7 +71,7 @@ def _task_note(task: api.Task, happening: _Happening, at: float, uptime: float) 
 def _of_local_exits(new: api.Task, old: api.Task) -> Iterator[Note]:
     known = local_exits.find_new(new, old)
     if (count := task_notes.new_local_restarts(new, old) - len(known)) > 0:
-        why = f"{counted(count, 'time')} while no manager was reachable"
+        why = f"{counted(count, 'time')} while swarmd was not fully available"
         yield _task_note(new, (Category.FAILURE, "exited", why), known[0].at if known else 0.0, 0.0)
     for ended in known:
         happening = _describe_exit(local_exits.as_task(new, ended))

@@ -98,7 +98,7 @@ def describe_move(task: api.Task, successor: api.Task, tx: ReadTx) -> Note:
     if requested == moves.Reason.REBALANCE:
         return task_note(task, "moved", "the service was rebalanced", successor=successor)
     if nodes.is_rebooting(tx.nodes.get(task.node_id)):
-        return task_note(task, "moved", "its node is about to reboot", successor=successor)
+        return task_note(task, "moved", "its server is about to reboot", successor=successor)
     is_too_large = causes.of_move(task, None) is causes.Cause.MEMORY_LIMIT
     reason = "it exceeded its memory threshold" if is_too_large else "requested by user"
     return task_note(task, "restarted", reason, successor=successor)

@@ -8,6 +8,7 @@ from swarmd.api import services, times
 from swarmd.api.protos.journal_pb2 import JournalEntry
 from swarmd.api.protos.programs_pb2 import ProgramEvent
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackRevision
+from swarmd.rules.display import errors
 from swarmd.store import ReadTx, by
 from workers.manager.common.history import stack_history
 from workers.manager.control.access import audit
@@ -45,9 +46,10 @@ def read(
         count = len(listed) if replica else entry.task_count
         subject = _name(tx, service, listed)
         event = ProgramEvent(entry=entry, count=count or 1, first_at=_time(entry), subject=subject)
+        event.entry.why = errors.describe(entry.why)
         del event.entry.tasks[:]
         event.entry.tasks.extend(listed[-1:])
-        if rows and _continues(rows[-1], entry):
+        if rows and _continues(rows[-1], event.entry):
             previous = rows.pop().event
             event.count, event.first_at = event.count + previous.count, previous.first_at
             event.subject = subject if previous.subject == subject else entry.service_name
