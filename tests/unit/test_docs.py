@@ -18,6 +18,20 @@ INDEX = ROOT / "docs/README.md"
 PAGES = sorted(ROOT.glob("docs/*/**/*.md"))
 # The stability page names every feature.
 SERVER_PAGES = [page for page in PAGES if page.parent.name == "server" and page.stem != "stability"]
+SCREENS = sorted(ROOT.glob("tests/integration/daily/*screens.txt"))
+INSTALLER = [
+    *ROOT.glob("deploy/debian/*"),
+    *ROOT.glob("deploy/*.service"),
+    *(ROOT / "deploy" / name for name in ("install", "quickstart")),
+    *(ROOT / "deploy" / f"{name}.sh" for name in ("python", "releases", "upgrade_check")),
+]
+
+
+def cluster_terms(text: str) -> list[str]:
+    """Return the terms outside commands, flags and link targets."""
+    text = re.sub(r"`[^`]*`|\]\([^)]*\)|--[\w-]+", "", text)
+    terms = "cluster|force_update|leader|manager|node|quorum|slot|task"
+    return re.findall(rf"(?i)(?<!ansible )(?<!package )\b({terms})s?\b", text)
 
 
 def prose(page: Path) -> str:
@@ -119,6 +133,21 @@ def test_first_pages_need_only_swarmd_and_no_cluster_terms():
 
 @pytest.mark.parametrize("page", SERVER_PAGES, ids=lambda page: page.name)
 def test_page_for_one_server_needs_no_cluster_terms(page: Path):
-    text = re.sub(r"`[^`]*`|\]\([^)]*\)", "", prose(page))
-    terms = r"(?i)(?<!ansible )\b(cluster|leader|manager|node|quorum|slot|task)s?\b"
-    assert re.findall(terms, text) == []
+    assert cluster_terms(prose(page)) == []
+
+
+@pytest.mark.parametrize("path", SCREENS, ids=lambda path: path.name)
+def test_recorded_screens_need_no_cluster_terms(path: Path):
+    assert cluster_terms(path.read_text()) == []
+
+
+def test_installer_needs_no_cluster_terms():
+    messages = []
+    for path in INSTALLER:
+        code = re.sub(r"(?m)^ *#.*| # .*", "", path.read_text()).replace("\\`", "`")
+        code = re.sub(r"\$\{[^}]*\}|\$\w+", "", code)
+        messages += re.findall(r'(?:\b(?:say|die|echo) |problem\+?=)"([^"]*)', code)
+        messages += (text for _, text in re.findall(r"(?s)cat (?:>&2 )?<<(\w+)(.*?)\n\1\n", code))
+        messages += re.findall(r"(?m)^Description[:=](.*(?:\n .*)*)", code)
+    assert len(messages) > len(INSTALLER)
+    assert [text for text in messages if cluster_terms(text)] == []

@@ -1,18 +1,18 @@
-"""The screens of an ordinary day, on a real node and an 80-column terminal.
+"""The screens of an ordinary day and of a bad one, on a real node and an 80-column terminal.
 
-To update screens.txt, run this test with UPDATE_SCREENS=1, and read the difference.
+To update the text files, run these tests with UPDATE_SCREENS=1, and read the difference.
 """
 
 import os
 import pwd
 import re
+import shutil
 import time
 from pathlib import Path
 
 from tests.support.nodes.cluster import RealNode, wait
 from tests.support.nodes.shell import COLUMNS, Shell
 
-SNAPSHOT = Path(__file__).with_name("screens.txt")
 COMPOSE = """
 services:
   web:
@@ -30,7 +30,23 @@ services:
     x-swarmd: {{schedule: "@every 1h"}}
     deploy: {{mode: replicated-job}}
 """
+DATABASE = """
+services:
+  db:
+    image: host
+    network_mode: host
+    command: sh -c 'touch $$DATA_DIRECTORY/rows; echo up; exec sleep 1d'
+    x-swarmd: {{data_directory: true}}
+    deploy:
+      update_config: {{monitor: 100ms}}
+      rollback_config: {{monitor: 100ms}}
+      resources: {{reservations: {{memory: {}}}}}
+"""
 VARIABLE_TEXT = {
+    r"\b[a-z0-9]{25}\b": "ID",
+    r"(?s)\s/srv/shop\.\s.*": " /srv/shop\n",  # The path's length decides the line breaks.
+    r"[\d.]+ MiB of [\d.]+ MiB": "1 MiB of 1 MiB",
+    r"(?:\d+ seconds?|[Ll]ess than a second) ago": "1 second ago",
     r"(?m)^(Waiting for|\w+: waiting).*\n": "",
     r"\d{4}-\d\d-\d\d ": "",
     r"\d\d:\d\d(:\d\d)?": "12:00:00",
@@ -47,19 +63,28 @@ VARIABLE_TEXT = {
 }
 
 
-def test_ordinary_day():
-    screens = []
-    noon = f"UTC{time.gmtime().tm_hour - 12:+}"  # no time needs a date
+class Recording:
+    def __init__(self, shell):
+        self._shell, self._screens = shell, []
+        self._noon = f"UTC{time.gmtime().tm_hour - 12:+}"  # no time needs a date
 
-    def see(line):
-        text, status = shell.screen(line, TZ=noon, PATH="/usr/bin:/bin")
+    def see(self, line):
+        text, status = self._shell.screen(line, TZ=self._noon, PATH="/usr/bin:/bin")
         assert max(map(len, text.splitlines())) <= COLUMNS, text
         assert len(text.splitlines()) < 24, text
-        text = text.replace(str(node.root), "/srv")
+        text = text.replace(str(self._shell.node.root), "/srv")
         for pattern, replacement in VARIABLE_TEXT.items():
             text = re.sub(pattern, replacement, text)
-        screens.append(f"$ swarmd {line}\n{text}[exit status {status}]\n")
+        self._screens.append(f"$ swarmd {line}\n{text}[exit status {status}]\n")
 
+    def compare(self, name):
+        snapshot = Path(__file__).with_name(name)
+        if os.environ.get("UPDATE_SCREENS"):
+            snapshot.write_text("\n".join(self._screens))
+        assert "\n".join(self._screens) == snapshot.read_text()
+
+
+def test_ordinary_day():
     def edit(script, monitor="100ms"):
         (shell.directory / "compose.yml").write_text(COMPOSE.format(script, monitor))
 
@@ -67,6 +92,7 @@ def test_ordinary_day():
         node.run()
         shell = Shell(node, node.root / "shop")
         shell.directory.mkdir()
+        see = (recording := Recording(shell)).see
         see("start bot -- /bin/sh -c 'echo hello; exec sleep 1d'")
         edit("v1; exec sleep 1d")
         see("deploy")
@@ -91,6 +117,64 @@ def test_ordinary_day():
         assert max(map(len, screen.splitlines())) <= COLUMNS
         assert re.search(r"crashed +web.1 +exit 2.*: syntax error", screen), screen
         see("explain bot")
-    if os.environ.get("UPDATE_SCREENS"):
-        SNAPSHOT.write_text("\n".join(screens))
-    assert "\n".join(screens) == SNAPSHOT.read_text()
+    recording.compare("screens.txt")
+
+
+def test_bad_day():
+    def edit(memory):
+        (shell.directory / "compose.yml").write_text(DATABASE.format(memory))
+
+    def wait_for(line, text):
+        wait(lambda: text in " ".join(shell.run(line, None).split()), text)
+
+    with RealNode("--engine-addr=supervisor://", "--hostname=box") as node:
+        node.start()
+        shell = Shell(node, node.root / "shop")
+        shell.directory.mkdir()
+        see = (recording := Recording(shell)).see
+        see("explain nothing")
+
+        # Too little memory
+        shell.run("start big --detach --reserve-memory 900G -- sleep 1d")
+        wait_for("explain big", "pending big.1")
+        see("status")
+        see("explain big")
+        see("explain big.1")
+        shell.run("rm big")
+        edit("4M")
+        shell.run("deploy")
+        edit("900G")
+        see("deploy --dry-run")
+        shell.run("deploy --detach")
+        wait_for("explain db", "pending shop_db.1")
+        see("explain db")
+        shell.run("rollback --to 1 shop")
+
+        # A failing health check
+        checks = "--health-cmd false --health-interval 100ms --restart-condition none"
+        see(f"start sick {checks} -- sleep 1d")
+        see("status")
+        shell.run("rm sick")
+
+        # A change that has forced a restart
+        shell.run("start bot --update-monitor 100ms --rollback-monitor 100ms -- sleep 1d")
+        shell.run("start bot --restart-memory 1G -- sleep 1d")
+        see("rollback bot")
+        shell.run("rm bot")
+
+        # A stopped swarmd, and a crash of the server
+        see("stop")
+        see("status")
+        node.start()
+        node.kill_all()
+        see("status")
+        node.start()
+        wait_for("status db", "its supervisord went down")
+
+        # A lost data directory
+        shell.run("stop --tasks")
+        shutil.rmtree(next(node.root.glob("state-apps/data/shop_db/*/rows")).parent)
+        node.start()
+        wait_for("status db", "is missing")
+        see("status")
+    recording.compare("failure_screens.txt")
