@@ -96,7 +96,7 @@ def start_node(
     running = supervisord.is_responding()
     sections = node_sections.find(state_dir.root) if managed and not running else []
     for section in sections:
-        warn(f"{section} also runs this node: to keep only one supervisor, see `swarmd doctor`")
+        warn(f"{section} also runs swarmd: to keep only one supervisor, see `swarmd doctor`")
     unit = prepare_unit(state_dir) if managed else None
     if unit and unit.is_personal and running and unit.active_state in ("inactive", "failed"):
         unit = None  # It takes over after the next stop.
@@ -150,16 +150,14 @@ def wait_ready(
         version = (
             f", version {report.facts.get('version')} (was {old_version})" if old_version else ""
         )
-        click.echo(
-            f"swarmd is ready: node {report.facts.get('node_id')} ({elapsed:.1f} s){version}"
-        )
+        click.echo(f"swarmd is ready ({elapsed:.1f} s){version}")
     elif report.locked:
         click.echo("swarmd is running but locked: unlock it with `swarmd unlock`")
     elif report.is_unsupervised:
         raise click.ClickException(f"swarmd is {report.summary}. It retries; see `swarmd logs`")
     elif report.is_blocked:
         raise click.ClickException(
-            f"swarmd is degraded: {report.facts['obstacle']}. Meanwhile, it runs its known tasks"
+            f"swarmd is degraded: {report.facts['obstacle']}. Meanwhile, it runs its programs"
         )
     else:
         reason = report.facts.get("reason") or "no reason given"
@@ -208,7 +206,7 @@ def start_failure(supervisord: sv.Supervisord, state_dir: StateDir) -> StartFail
 def describe_rival(report: NodeReport) -> str:
     """Explain that the node was started in another way."""
     return (
-        f"the node is already running (pid {report.pid}), started by {report.starter}. To replace"
+        f"swarmd is already running (pid {report.pid}), started by {report.starter}. To replace"
         " it, first run `swarmd stop`. To keep only one supervisor, see `swarmd doctor`"
     )
 
@@ -303,14 +301,14 @@ def stop_tasks(state_dir: StateDir, deadline: float) -> None:
         if supervisord.task_ids is not None:
             problem = versions.plugin_problem(supervisord.plugin_version())
             if problem and supervisord.tasks():
-                raise UnavailableError(f"cannot stop the tasks: {problem}")
+                raise UnavailableError(f"cannot stop the programs: {problem}")
             continue
         call = _in_thread(functools.partial(supervisord.call, "swarmd.stopAllTasks", seconds=None))
         _wait_for_tasks(call.done, state_dir, deadline)
         try:
             call.result()
         except xmlrpc.client.Fault as fault:
-            message = f"the supervisord at {supervisord.socket_path} cannot stop tasks: {fault}"
+            message = f"the supervisord at {supervisord.socket_path} cannot stop programs: {fault}"
             raise UnavailableError(message) from fault
     _wait_for_tasks(lambda: count_tasks(state_dir) == 0, state_dir, deadline)
     _require_none_stuck(state_dir)
@@ -322,7 +320,7 @@ def _wait_for_tasks(have_stopped: Callable[[], bool], state_dir: StateDir, deadl
     while not have_stopped():
         if time.monotonic() > deadline:
             raise click.ClickException(
-                "tasks have not stopped in time: each is killed when its grace period ends"
+                "programs have not stopped in time: each is killed when its grace period ends"
             )
         if time.monotonic() > check_at:
             _require_none_stuck(state_dir)

@@ -346,7 +346,7 @@ def unreachable_message(pid: int, socket: Path) -> str:
     """Explain how to recover after supervisord's socket was removed."""
     return (
         f"supervisord (pid {pid}) is unreachable because its socket {socket} was removed: run"
-        f" `kill {pid}`, which also stops swarmd and all tasks, and then `swarmd start`"
+        f" `kill {pid}`, which also stops swarmd and all programs, and then `swarmd start`"
     )
 
 

@@ -87,6 +87,7 @@ STATES = {
     "data": limit("data", 100 << 20, "LimitDATA"),
     "fsize": limit("fsize", 1024, "LimitFSIZE"),
     "cpu": limit("cpu", 3600, "LimitCPU"),
+    "locks": limit("locks", 100, "LimitLOCKS"),
 }
 
 

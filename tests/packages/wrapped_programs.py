@@ -49,7 +49,7 @@ class Host:
         self.server, self.user = server, user
 
     def swarmd(self, line):
-        return self.server.check(f"su - {self.user} -c {shlex.quote(f'swarmd {line}')}")
+        return self.server.check(f"su - {self.user} -c {shlex.quote(f'cd /; swarmd {line}')}")
 
     def processes(self, name):
         """Return the parent of each process of a program."""

@@ -7,6 +7,7 @@ from typing import Final
 
 from swarmd.errors import CannotBootError
 from swarmd.system.libc import LIBC
+from swarmd.system.processes.process_rights import RLIMIT_LOCKS
 
 MAX_OPEN_FILES: Final = 65536  # matches minfds in supervisord.conf; tasks inherit it
 _OTHERS_WRITE: Final = 0o022
@@ -17,6 +18,7 @@ _MIN_LIMITS: Final = {
     "CPU": resource.RLIM_INFINITY,  # Any limit ends supervisord, and its tasks, in the end.
     "DATA": 1 << 30,
     "FSIZE": 64 << 20,
+    "LOCKS": resource.RLIM_INFINITY,  # It holds the marks of tasks.
     "NOFILE": 256,
     "NPROC": 200,  # matches minprocs in supervisord.conf
     "STACK": 1 << 20,
@@ -26,7 +28,7 @@ _MIN_LIMITS: Final = {
 def require_limits() -> None:
     """Raise the soft limits that are too low for a node. Raise CannotBootError for a hard one."""
     for name, minimum in _MIN_LIMITS.items():
-        kind = getattr(resource, f"RLIMIT_{name}")
+        kind = RLIMIT_LOCKS if name == "LOCKS" else getattr(resource, f"RLIMIT_{name}")
         soft, hard = resource.getrlimit(kind)
         if _is_below(hard, minimum):
             needed = "unlimited" if minimum == resource.RLIM_INFINITY else f"at least {minimum}"

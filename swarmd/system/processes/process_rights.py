@@ -24,7 +24,7 @@ _ULIMITS: Final = {
     getattr(resource, name): name.removeprefix("RLIMIT_").lower()
     for name in dir(resource)
     if name.startswith("RLIMIT_") and name != "RLIMIT_OFILE"  # BSD's name for NOFILE
-}
+} | {RLIMIT_LOCKS: "locks"}
 
 _Header = ctypes.c_uint32 * 2  # ABI version, PID
 _Sets = ctypes.c_uint32 * 3 * 2  # (effective, permitted, inheritable) for each 32-bit word
@@ -41,11 +41,7 @@ def set_limits(rlimits: Iterable[tuple[int, int, int]]) -> None:
         try:
             resource.setrlimit(number, (soft, hard))
         except (OSError, ValueError) as error:
-            message = (
-                "swarmd's hard limit of file locks (ulimit -x, LimitLOCKS) must be unlimited"
-                if number == RLIMIT_LOCKS
-                else f"cannot set ulimit {_ULIMITS[number]} to {soft}:{hard}: {error}"
-            )
+            message = f"cannot set ulimit {_ULIMITS[number]} to {soft}:{hard}: {error}"
             raise ChildError(message) from error
 
 

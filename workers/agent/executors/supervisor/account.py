@@ -48,7 +48,7 @@ def resolve(user: str, groups: Sequence[str], supervisor_uid: int) -> Account:
     )
     _check_permitted(account, supervisor_uid, is_explicit=bool(user or groups))
     if supervisor_uid and group and gid != os.getgid():
-        raise RejectedError(f"user: cannot switch to group {group}: the node does not run as root")
+        raise RejectedError(f"user: cannot switch to group {group}: swarmd does not run as root")
     return account
 
 
@@ -66,7 +66,7 @@ def _check_permitted(account: Account, supervisor_uid: int, *, is_explicit: bool
         return
     if account.uid != supervisor_uid:
         raise RejectedError(
-            f"user: supervisord runs as {supervisor_uid} and cannot run a task as {account.uid}"
+            f"user: supervisord runs as {supervisor_uid} and cannot run a program as {account.uid}"
         )
     current_groups = {os.getgid(), *os.getgroups()}
     if not {account.gid, *account.groups} <= current_groups:

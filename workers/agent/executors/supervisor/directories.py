@@ -91,7 +91,7 @@ def provide(
             if uid not in (0, info.st_uid):
                 if info.st_uid != os.getuid() or has_entries:
                     raise RejectedError(
-                        f"{field}: {path} belongs to user {info.st_uid}, but the task runs as user"
+                        f"{field}: {path} belongs to user {info.st_uid}, but is needed by user"
                         f" {uid}; run chown -R {uid}:{gid} on it"
                     )
                 os.fchown(directory, uid, gid)
@@ -115,7 +115,7 @@ def _require_paths(settings: ProgramSettings) -> None:
             continue
         if os.path.realpath(path) not in settings.runtime_directories:
             fix = "" if rule.source else ', or prefix the path with "-" to make it optional'
-            raise RejectedError(f"path: {path} does not exist; create it on this node{fix}")
+            raise RejectedError(f"path: {path} does not exist; create it on this server{fix}")
 
 
 def _exists(path: str) -> bool:

@@ -157,7 +157,7 @@ class HostCommand:
                 stderr=stderr,
                 pass_fds=(description, errors),
                 cwd="/",
-                env=private_supervisord.environment() | {"PYTHONUTF8": "1"},
+                env=private_supervisord.environment(),
             )
         self._pid, self._exit = process.pid, self._tasks.start(process.wait())
         if self._task_has_exited:

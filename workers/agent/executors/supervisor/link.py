@@ -171,7 +171,7 @@ class Link:
         client = await self.wait_connected()
         if missing := settings.unsupported_fields(self.plugin.settings):
             raise RejectedError(
-                f"{', '.join(missing)}: not supported by this node's supervisord, which still runs"
+                f"{', '.join(missing)}: not supported by swarmd's supervisord, which still runs"
                 f" the plugin of swarmd {self.plugin.version}; run `swarmd stop --tasks` and then"
                 " `swarmd start` to update it (this restarts the node's tasks)"
             )

@@ -61,7 +61,7 @@ def for_new_task(
             variables |= _load_env_files(pattern)
     except OSError as error:
         raise RejectedError(
-            f"env-file: cannot read {error.filename}: {error.strerror}; create it on this node, or"
+            f"env-file: cannot read {error.filename}: {error.strerror}; create it, or"
             ' prefix the path with "-" to make it optional'
         ) from error
     except InvalidArgumentError as error:
@@ -137,9 +137,9 @@ def _capabilities(container: api.ContainerSpec, host: HostInfo) -> Capabilities:
     masks = capabilities.resolve(container.capability_add, container.capability_drop, bounding)
     fix = "run the node as root" if host.uid else "allow it in the node's unit or container"
     if missing := capabilities.names(masks.granted & ~(effective & bounding)):
-        raise RejectedError(f"capability_add: this node lacks {', '.join(missing)}: {fix}")
+        raise RejectedError(f"capability_add: swarmd lacks {', '.join(missing)}: {fix}")
     if masks.dropped & bounding and "CAP_SETPCAP" not in capabilities.names(effective):
-        raise RejectedError(f"capability_drop: this node lacks CAP_SETPCAP: {fix}")
+        raise RejectedError(f"capability_drop: swarmd lacks CAP_SETPCAP: {fix}")
     return masks
 
 

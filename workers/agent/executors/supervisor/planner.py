@@ -55,7 +55,7 @@ from workers.common.reconcile import report_problem
 
 _COMMAND_SECONDS: Final = 10.0  # A client is waiting.
 _WRITABLE_RELEASE: Final = (
-    "its release is writable, because this node cannot create mounts and root ignores file modes:"
+    "its release is writable, because swarmd cannot create mounts and root ignores file modes:"
     " set its user, or set artifact_read_only to false"
 )
 

@@ -65,9 +65,7 @@ class PortAllocator:
                         # After a boot without a manager, other nodes still use this port.
                         self._dirs.keep(task_id, _PORT_FILE)
                     return port
-        raise TemporaryError(
-            f"ports: no free port in the range {self._ports[0]}-{self._ports[-1]} on this node"
-        )
+        raise TemporaryError(f"ports: no free port in the range {self._ports[0]}-{self._ports[-1]}")
 
     def release(self, task_id: str) -> None:
         """Release the port of a removed task."""

@@ -131,7 +131,7 @@ def limits(task: api.Task, container: api.ContainerSpec, unavailable: Mapping[st
         if controller in unavailable:
             reason = unavailable[controller]
             if os.strerror(errno.EACCES) in reason:
-                reason = f"requires a node that runs as root ({reason})"
+                reason = f"requires swarmd to run as root ({reason})"
             if controller == "memory":
                 reason += "; --restart-memory works without a cgroup"
             raise RejectedError(f"{controller} limit: {reason}")
@@ -158,7 +158,7 @@ def mounts(
             raise RejectedError(f"mounts: {mount.target}: the target is not an absolute path")
         if uid:
             raise RejectedError(
-                f"mounts: {mount.target}: mounting a volume requires root, but this node's"
+                f"mounts: {mount.target}: mounting a volume requires root, but swarmd's"
                 f" supervisord runs as user {uid}"
             )
     pairs = zip(cluster_mounts, volumes, strict=True)

@@ -182,7 +182,7 @@ def test_unenforceable_limit_is_rejected() -> None:
     container = builders.container(pidsLimit=9)
     with pytest.raises(RejectedError, match=r"^pids limit: not mounted"):
         program.limits(make_task(container), container, {"pids": "not mounted"})
-    with pytest.raises(RejectedError, match=r"requires a node that runs as root \(/sys"):
+    with pytest.raises(RejectedError, match=r"requires swarmd to run as root \(/sys"):
         program.limits(make_task(container), container, {"pids": "/sys/x: Permission denied"})
 
 

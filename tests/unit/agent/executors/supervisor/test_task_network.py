@@ -32,7 +32,7 @@ def test_port_in_use_is_not_allocated(tmp_path: Path) -> None:
     port = free_port()
     with socket.create_server(("127.0.0.1", port)):
         ports = PortAllocator(task_dirs(tmp_path), Random(0), range(port, port + 1))
-        with pytest.raises(TemporaryError, match=r"no free port in the range .* on this node"):
+        with pytest.raises(TemporaryError, match=r"no free port in the range \d+-\d+$"):
             ports.allocate("a")
     assert port == ports.allocate("a")
 

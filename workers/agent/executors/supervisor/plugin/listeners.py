@@ -18,9 +18,9 @@ from workers.agent.executors.supervisor.plugin.socket_file import SocketFile
 _BACKLOG: Final = 65535  # The kernel lowers it to net.core.somaxconn.
 _FIXES: Final = {
     errno.EADDRINUSE: "stop the program that listens there, or choose another address. If that is"
-    " this service's previous task, update once with --update-order stop-first",
-    errno.EACCES: "choose an address that the node's user may bind",
-    errno.EADDRNOTAVAIL: "choose an IP address of this node",
+    " this service's previous process, update once with --update-order stop-first",
+    errno.EACCES: "choose an address that swarmd's user may bind",
+    errno.EADDRNOTAVAIL: "choose an IP address of this server",
 }
 
 
