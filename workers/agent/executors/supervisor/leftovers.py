@@ -16,7 +16,7 @@ from typing import Final
 from swarmd.system.processes import process_table
 from swarmd.system.processes.task_marks import Mark, read_with_variables
 from swarmd.system.processes.task_processes import TaskProcesses
-from workers.agent.executors.supervisor.cgroup import CgroupTree, parse_mounts
+from workers.agent.executors.supervisor.cgroup import CgroupTree, TaskCgroup, parse_mounts
 from workers.agent.executors.supervisor.plugin.run_steps import KILL_TIMEOUT
 
 # The default grace period. A longer one would keep all other programs down too.
@@ -31,7 +31,8 @@ def instance_id(address: str) -> str:
 
 def sweep(tree: CgroupTree) -> list[TaskProcesses]:
     """Stop the processes, and then kill them. Return the tasks that still have some."""
-    groups, tasks = tree.leftovers(), _find_tasks(tree)
+    groups = tree.leftovers()
+    tasks = _find_tasks(tree.instance, groups)
     kill_at = time.monotonic() + _GRACE_SECONDS
     while tasks and (now := time.monotonic()) < kill_at + KILL_TIMEOUT:
         found = {task: pids for task in tasks if (pids := task.find(since=now))}
@@ -55,13 +56,15 @@ def sweep_after(url: str) -> None:
     sweep(CgroupTree(instance_id(url), parse_mounts(Path("/proc/mounts").read_text())))
 
 
-def _find_tasks(tree: CgroupTree) -> list[TaskProcesses]:
-    cgroups = {Mark.of(group.path.name, tree.instance): group.path for group in tree.leftovers()}
-    marks = {mark.task: mark for mark in cgroups}
-    paths = {mark.task: path for mark, path in reversed(cgroups.items())}
-    instance = Mark.of("", tree.instance).instance
+def _find_tasks(instance: str, groups: list[TaskCgroup]) -> list[TaskProcesses]:
+    """Return a task for each cgroup and each mark. Only a mark has the stop signal."""
+    marks, paths = {}, {}
+    for group in reversed(groups):  # The first hierarchy tracks the processes.
+        mark = Mark.of(group.path.name, instance)
+        marks[mark.task], paths[mark.task] = mark, group.path
+    own = Mark.of("", instance).instance
     for marked in process_table.scan(time.monotonic(), read_with_variables).marked.values():
-        marks |= {mark.task: mark for mark in marked.values() if mark.instance == instance}
+        marks |= {mark.task: mark for mark in marked.values() if mark.instance == own}
     return [
         TaskProcesses(mark, paths.get(task), os.getuid(), read_with_variables)
         for task, mark in marks.items()
