@@ -103,7 +103,7 @@ class _Runner:
         self._pending: dict[int, asyncio.Future[dict[str, Any] | None]] = {}
         self.requests = process.stdin
         self.has_ended = False
-        tasks.start(self._read_responses())
+        self._reader = tasks.start(self._read_responses())
 
     async def request(self, child: Child, seconds: float) -> dict[str, Any]:
         """Return the response. The runner enforces the timeout, and is killed if it does not."""

@@ -57,7 +57,7 @@ def test_unknown_user_or_group_is_rejected(user: str) -> None:
 
 
 def test_non_root_node_rejects_another_user() -> None:
-    with pytest.raises(RejectedError, match=r"^user: supervisord runs as 1 and cannot run a task"):
+    with pytest.raises(RejectedError, match=r"runs as 1 and cannot run a program as 65534$"):
         resolve("nobody", [], supervisor_uid=1)
 
 
