@@ -122,7 +122,7 @@ def test_node_waits_for_a_hung_supervisord(host):
     host.end()
     freeze(host.supervisord_pid())
     host.begin("run")
-    wait(lambda: "supervisord for tasks is unreachable" in host.log, "the timeout")
+    wait(lambda: "supervisord does not respond" in host.log, "the timeout")
     assert host.swarmd("status").returncode == 4
     assert not StateDir(host.state_dir).own_supervisord_socket.exists()
     os.kill(host.supervisord_pid(), signal.SIGCONT)

@@ -97,7 +97,7 @@ def test_event_listener_is_not_counted_as_a_task(host):
     host.configure(extra="[eventlistener:crash.mail]\ncommand=sleep 999\nevents=TICK_3600\n")
     host.start()
     on_failure_service(host)
-    assert "1 task " in host.succeed("stop").stdout
+    assert "1 process " in host.succeed("stop").stdout
     host.succeed("stop", "--tasks", "--timeout=30")
     assert 0 == host.unit.main_pid
 

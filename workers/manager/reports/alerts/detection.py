@@ -31,7 +31,12 @@ DOMAIN: Final = "domain-"
 AGENT_SECONDS: Final = 40.0
 """How long a node may wait for its agent or manager without an alert."""
 _NO_AGENT: Final = "a part of swarmd is down, so nothing restarts programs; see `swarmd status`"
-_PROBLEM_NAMES: Final = {ProblemKind.TASKS: "program", ProblemKind.AGENT: "housekeeping"}
+_PROBLEM_NAMES: Final = {
+    ProblemKind.PROCESSES: "supervision",
+    ProblemKind.STUCK: "stuck process",
+    ProblemKind.TASKS: "program",
+    ProblemKind.AGENT: "housekeeping",
+}
 _REMINDER_DAYS: Final = 7
 _MAX_MESSAGE_CHARS: Final = 500
 RESOLVED: Final = "resolved"
