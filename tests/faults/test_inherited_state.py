@@ -70,6 +70,7 @@ STATES = {
     "deleted-directory": State('cd "$(mktemp -d -p .)"; rmdir "$PWD"; exec'),
     "hidepid=1": State("exec", is_regular_user=True),
     "hidepid=2": State("exec", is_regular_user=True),
+    "subset=pid": State("exec", "ProcSubset=pid"),
     "soft-limits": State(
         "exec prlimit --nofile=32: --nproc=4: --stack=262144: --as=300000000: --data=100000000:"
         " --fsize=4096: --cpu=20:",
@@ -101,7 +102,7 @@ class Host(RealNode):
         self.inheriting = ["sh", "-c", f'{state.script} "$@"', "sh"]
         self.owner = USER if state.is_regular_user and not os.getuid() else None
         self.wrapper = as_user(USER) if self.owner else []
-        if name.startswith("hidepid"):
+        if name.startswith(("hidepid", "subset")):
             script = f'mount -t proc -o {name} proc /proc && exec "$@"'
             private = ["unshare", "--mount", "--propagation=private", "sh", "-c", script, "sh"]
             self.wrapper = [*private, *self.wrapper]
@@ -147,7 +148,7 @@ class Host(RealNode):
 
 @pytest.fixture
 def host(name: str) -> Iterator[Host]:
-    if name.startswith("hidepid") and os.getuid():
+    if name.startswith(("hidepid", "subset")) and os.getuid():
         pytest.skip("requires root")
     with Host(name) as host:
         yield host

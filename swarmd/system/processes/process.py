@@ -3,6 +3,7 @@
 import os
 import resource
 import signal
+from pathlib import Path
 from typing import Final
 
 from swarmd.errors import CannotBootError
@@ -26,7 +27,9 @@ _MIN_LIMITS: Final = {
 
 
 def require_limits() -> None:
-    """Raise the soft limits that are too low for a node. Raise CannotBootError for a hard one."""
+    """Raise the soft limits that are too low. Raise CannotBootError for any other restriction."""
+    if not Path("/proc/meminfo").exists():
+        raise CannotBootError("/proc shows only processes: remove ProcSubset=pid or subset=pid")
     for name, minimum in _MIN_LIMITS.items():
         kind = RLIMIT_LOCKS if name == "LOCKS" else getattr(resource, f"RLIMIT_{name}")
         soft, hard = resource.getrlimit(kind)
