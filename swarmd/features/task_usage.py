@@ -94,6 +94,7 @@ class UsageReader:
         A process without an owner is measured alone.
         """
         try:
+            pid = self._main(pid, owner) if owner and not require_cgroup else pid
             main = self._process(pid)
             cgroups = self._cgroups(pid, owner) if owner else {}
             if require_cgroup and not cgroups:
@@ -126,10 +127,21 @@ class UsageReader:
         """Return the visible processes of a task. Raise OSError if it has exited."""
         is_process, pid = tasks.is_host_process(task), task.status.container.pid
         owner = task.id if is_process else task.status.container.container_id
-        cgroups = self._cgroups(pid, owner) if owner else {}
         if is_process:
-            return _find(owner, pid, cgroups)
+            pid = self._main(pid, owner)
+            return _find(owner, pid, self._cgroups(pid, owner))
+        cgroups = self._cgroups(pid, owner) if owner else {}
         return cgroup_files.members(next(iter(cgroups.values()))) if cgroups else []
+
+    def has_left_cgroup(self, task: api.Task) -> bool:
+        """Return whether a process of a task runs outside its cgroup. Raise OSError."""
+        return not all(self._cgroups(pid, task.id) for pid in self.list_pids(task))
+
+    def _main(self, pid: int, task_id: str) -> int:
+        """Return the main process. The task's status names the first one, also for a daemon."""
+        if (self._proc / str(pid)).exists() or not (pids := _find(task_id, pid, {})):
+            return pid
+        return task_processes.oldest_orphan(pids)
 
     def _process(self, pid: int) -> _Process:
         values = proc_stat.read(pid, self._proc)

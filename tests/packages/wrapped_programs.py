@@ -33,7 +33,7 @@ PROGRAMS = {
 SETUPS = {
     "root": ("root", "--user app", "sh {}"),
     "su": ("root", "--user root", "su - app -c 'sh {}'"),
-    "su-resets-limits": ("root", "--user root", "su - app -c 'sh {}'"),
+    "su-session": ("root", "--user root --env XDG_SESSION_CLASS=background", "su - app -c 'sh {}'"),
     "user-unit": ("app", "", "sh {}"),
     "user": ("app", "", "sh {}"),
 }
@@ -78,7 +78,7 @@ def prepare(server, setup):
     server.check(f"apt update; apt install {packages}; systemctl disable --now nginx postgresql")
     server.check("useradd -m app; su - app -c '/usr/lib/postgresql/17/bin/initdb -N db'")
     (server.tree / "home/app/nginx.conf").write_text(NGINX_CONF)
-    if setup == "su-resets-limits":  # as before Debian 13
+    if setup == "su":  # as before Debian 13
         server.check("sed -i 's/pam_limits.so/& set_all/' /etc/pam.d/su")
     if setup == "user-unit":
         server.check("loginctl enable-linger app")
@@ -94,7 +94,7 @@ def restart_and_crash(host, name):
         # In turn: the server, which leaves its workers, and the wrapper, which leaves the server.
         (victim,) = masters(processes)
         if number % 2:
-            victim = f"$(pgrep -of '^(su - app -c )?sh /srv/{name}.sh')"
+            victim = f"$(pgrep -of '^[^ ]*(su - app -c )?sh /srv/{name}.sh')"
         host.server.check(f"kill -9 {victim}")
         processes = host.wait_for_copy(name, processes)
     return processes
@@ -111,7 +111,7 @@ def test_one_copy_runs_and_none_remains(cloud, setup):
         settings = f"{options} --min-uptime 1ms --no-breaker"
         host.swarmd(f"start {name} {settings} -- {wrapper.format(f'/srv/{name}.sh')}")
     cgroup = server.check(f"grep ^0:: /proc/{masters(host.wait_for_copy('nginx'))[0]}/cgroup")
-    assert ("swarmd.service/swarmd/" in cgroup) == (setup in ("root", "user-unit")), cgroup
+    assert ("swarmd.service/swarmd/" in cgroup) == (setup in ("root", "su", "user-unit")), cgroup
     with ThreadPoolExecutor() as pool:
         copies = list(pool.map(lambda name: restart_and_crash(host, name), PROGRAMS))
 

@@ -9,6 +9,7 @@ import os
 import re
 import signal
 import time
+from collections import defaultdict
 from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import Final
@@ -69,8 +70,16 @@ class TaskProcesses:
         """Send the stop signal, once, to each of the processes that has no parent among them.
 
         A parent is expected to stop its own children, so they are signalled only after it exits.
+        `su` would kill its command after two seconds, so the command gets the signal instead.
         """
-        for pid in pids if all_at_once else orphans(pids):
+        remaining = set(pids)
+        while True:
+            targets = remaining if all_at_once else orphans(remaining)
+            wrappers = set(filter(is_su, targets))
+            if not wrappers or wrappers == remaining:
+                break
+            remaining -= wrappers
+        for pid in targets:
             if (process := (pid, self._known[pid])) not in self._signalled:
                 self._signalled.add(process)
                 self._send(pid, self.mark.stop_signal)
@@ -90,11 +99,15 @@ class TaskProcesses:
         known = {pid: started for pid, started in self._known.items() if self.is_running(pid)}
         for pid in cgroup_files.members(self.cgroup) if self.cgroup else ():
             known[pid] = known.get(pid) or proc_stat.start_time(pid) or _HIDDEN
+        strangers = defaultdict(list)  # They count only if their parent does.
         for pid in marked:
-            if pid not in known and (started := proc_stat.start_time(pid)) and self._has_mark(pid):
-                known[pid] = started
+            if pid not in known and (started := proc_stat.start_time(pid)):
+                if self._has_mark(pid):
+                    known[pid] = started
+                else:
+                    strangers[_read_number(pid, proc_stat.PARENT)].append(pid)
         for parent in (parents := list(known)):
-            for pid in table.children.get(parent, ()):
+            for pid in (*table.children.get(parent, ()), *strangers[parent]):
                 started = None if pid in known else proc_stat.start_time(pid)
                 if started and _read_number(pid, proc_stat.PARENT) in (parent, 1):
                     known[pid] = started
@@ -135,6 +148,10 @@ def oldest_orphan(pids: Iterable[int]) -> int:
     )
 
 
+def is_su(pid: int) -> bool:
+    return _name(pid) in ("su", "runuser")
+
+
 def is_protected(pid: int) -> bool:
     """Return whether this user may not signal the process."""
     try:
@@ -146,14 +163,18 @@ def is_protected(pid: int) -> bool:
 
 def describe_stuck(pids: Collection[int], owner: str) -> str:
     """Name a process that remains after SIGKILL, the cause and the fix."""
-    pid, name = oldest_orphan(pids), "unknown"
-    with contextlib.suppress(OSError):
-        title = Path(f"/proc/{pid}/comm").read_text(errors="replace").strip()
-        name = re.sub(r"[^\w-]", "_", title)  # The task chooses it, and alerts contain it.
+    pid = oldest_orphan(pids)
+    name = re.sub(r"[^\w-]", "_", _name(pid))  # The task chooses it, and alerts contain it.
     cause = "it waits in the kernel. Check the disks and network file systems that it uses"
     if is_protected(pid):
         cause = f"it belongs to another user. Run `sudo kill {' '.join(map(str, pids))}`"
     return f"process {pid} ({name}) of {owner} cannot be ended: {cause}"
+
+
+def _name(pid: int) -> str:
+    with contextlib.suppress(OSError):
+        return Path(f"/proc/{pid}/comm").read_text(errors="replace").strip()
+    return "unknown"
 
 
 def _real_uid(pid: int) -> int | None:

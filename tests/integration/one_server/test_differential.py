@@ -60,6 +60,7 @@ PROBE_DIFFERENCES = {
         "variable SWARMD_TASK_ID",
         "variable SWARMD_SUPERVISOR",
     ],
+    "`XDG_SESSION_CLASS`": ["variable XDG_SESSION_CLASS"],
     "`PYTHONUNBUFFERED`": ["variable PYTHONUNBUFFERED"],
     "Open files": ["RLIMIT_NOFILE"],
     "`SIGPIPE` and `SIGXFSZ`": ["ignored signals"],

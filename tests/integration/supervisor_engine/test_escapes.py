@@ -5,16 +5,21 @@ import os
 import signal
 import sys
 from pathlib import Path
+from subprocess import PIPE, Popen
 
 import pytest
 
+from swarmd import api
 from swarmd.api import times
 from swarmd.features.task_usage import UsageReader
+from swarmd.system.processes.task_marks import Mark
+from swarmd.system.processes.task_processes import TaskProcesses
 from tests.fakes.running_node import is_alive
 from tests.support.servers.host_engine import (
     eventually,
     first_line,
     host_engine,
+    host_task,
     task_pid,
     wait_exit_error,
 )
@@ -152,3 +157,34 @@ async def test_task_does_not_end_while_a_process_cannot_be_killed(state_dir, tmp
         os.kill(pid, signal.SIGKILL)
         await stop
         assert ((await wait_exit_error(controller)).code, problems.current) == (143, {})
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="requires root")
+@pytest.mark.parametrize("wrapper", ["exec {}", "{}; exit"])
+async def test_command_of_su_gets_the_grace_period(engine, wrapper):
+    script = 'trap "sleep 2.5; echo saved; exit" TERM; echo ready; sleep 600 & wait'
+    controller = await engine.start_task("sh", "-c", wrapper.format(f"su root -c '{script}'"))
+    await first_line(controller)
+    await controller.shutdown()
+    lines = [line.data async for line in controller.logs(api.LogSubscriptionOptions())]
+    assert lines == [b"ready\n", b"saved\n"]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="requires root")
+def test_marked_child_of_another_user_belongs_to_its_parent():
+    mark = Mark.of("web", "one")
+    script = f"ulimit -Sx {mark.limit[1]}; setpriv --reuid=1 sh -c 'echo $$; exec cat' <&0 & wait"
+    with Popen(["bash", "-c", script], stdin=PIPE, stdout=PIPE, start_new_session=True) as parent:
+        child = int(parent.stdout.readline())
+        assert set(TaskProcesses(mark, uid=2).find()) == {parent.pid, child}
+
+
+async def test_daemon_is_measured_after_its_first_process_has_exited(engine):
+    task = host_task("sh", "-c", "setsid sleep 600 & echo $$")
+    task.service_annotations.labels["swarmd.wait-for-children"] = "true"
+    controller = engine.controller(task)
+    await controller.prepare()
+    await controller.start()
+    first = int(await first_line(controller))
+    assert await eventually(lambda: not Path(f"/proc/{first}").exists())
+    assert UsageReader().read(first, controller._task.id).processes == 1

@@ -45,6 +45,8 @@ async def test_environment_is_not_inherited(
     output = await engine.run_task("env", env=["A=b=c", "PATH=/bin:/usr/bin", "GONE", "USER"])
     names = {line.partition("=")[0] for line in output.splitlines()}
     own = {"A", "PATH", "HOME", "LOGNAME", "SWARMD_TASK_ID", "SWARMD_SUPERVISOR"}
+    if os.geteuid() == 0:
+        own.add("XDG_SESSION_CLASS")
     assert own.union(system_locale.current()) == names
     assert "A=b=c\n" in output
 

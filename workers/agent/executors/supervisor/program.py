@@ -97,6 +97,9 @@ def environment(
         "USER": account.name,
         "LOGNAME": account.name,
     }
+    if account.uid == 0:
+        # Otherwise, `su` moves its command to a login session, outside the task's cgroup.
+        variables["XDG_SESSION_CLASS"] = "none"
     loaded = {**context.secret_variables, **context.file_variables}
     own_names = {entry.partition("=")[0] for entry in container.env}.union(loaded)
     if own_names.isdisjoint(("LANG", "LC_ALL")):

@@ -122,7 +122,7 @@ def test_spec_overrides_the_default_environment() -> None:
     container = builders.container(env=["PATH=/opt", "A=", "B=x=y", "USER", "=z"])
     environment = program.environment(make_task(container), container, ROOT)
     expected = {"PATH": "/opt", "HOME": "/root", "LOGNAME": "root", "A": "", "B": "x=y"}
-    assert expected == environment
+    assert expected | {"XDG_SESSION_CLASS": "none"} == environment
 
 
 def test_generic_resource_variables_match_docker() -> None:

@@ -1,7 +1,8 @@
 """Notice when a process may have lost its task's cgroup and mark.
 
-`su` moves itself to the cgroup of a login session, and before Debian 13 it also resets its limits.
-Only its parent then connects it with its task, so it must be found before that parent exits.
+In a task that does not run as root, `sudo -i` moves itself to the cgroup of a login session, and
+before Debian 13 it also resets its limits. Only its parent then connects it with its task, so it
+must be found before that parent exits.
 """
 
 import os
@@ -11,7 +12,7 @@ from typing import Final
 from swarmd.system.libc import LIBC
 from workers.agent.executors.supervisor.plugin.dispatchers import Dispatchers
 
-_SESSIONS: Final = b"/run/systemd/sessions"  # logind writes a file here before `su` continues.
+_SESSIONS: Final = b"/run/systemd/sessions"  # logind writes a file here before PAM continues.
 _IN_MOVED_TO: Final = 0x80
 _READ_BYTES: Final = 1 << 16
 

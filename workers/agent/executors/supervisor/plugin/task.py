@@ -26,6 +26,7 @@ from swarmd.system.processes.task_processes import (
     RECENT_SECONDS,
     TaskProcesses,
     describe_stuck,
+    is_su,
     oldest_orphan,
 )
 from workers.agent.executors.errors import killed_message
@@ -413,6 +414,8 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         self._report_stopping()
         if self.run.reaped_pid:
             self._follow_children()  # The owner signals those that remain.
+        elif is_su(self.pid):
+            self.members.stop(self.members.find(), all_at_once=self.settings.stop_as_group)
         else:
             is_suspended = proc_stat.is_suspended(self.pid)
             self._send(self.settings.stop_signal, to_group=self.settings.stop_as_group)
