@@ -164,6 +164,7 @@ async def promote(
     service = await resolve(control, "service", service_name)
     request = messages.PromoteCanaryRequest(service_id=service.id, force=force)
     response = await control.releases.PromoteCanary(request)
+    attempts.forget(control.settings, service.spec.annotations.name)  # A rollback undoes this.
     click.echo(service.id)
     change = Change(service=response.service, kind=Deployment.UPDATE)
     return await wait_for(control, [change], Options(detach, quiet, timeout_seconds), "Promoted")
