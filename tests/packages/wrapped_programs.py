@@ -53,7 +53,7 @@ class Host:
 
     def processes(self, name):
         """Return the parent of each process of a program."""
-        rows = self.server.check("ps -u app -o stat=,pid=,ppid=,comm=").splitlines()
+        rows = self.server.check("ps -u app -o stat=,pid=,ppid=,comm= || true").splitlines()
         fields = (row.split(maxsplit=3) for row in rows)
         return {pid: parent for state, pid, parent, comm in fields if name in comm and state != "Z"}
 
