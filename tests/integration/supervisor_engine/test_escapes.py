@@ -12,6 +12,7 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from swarmd.features.task_usage import UsageReader
+from swarmd.system.processes import task_marks
 from swarmd.system.processes.task_marks import Mark
 from swarmd.system.processes.task_processes import TaskProcesses
 from tests.fakes.running_node import is_alive
@@ -188,3 +189,20 @@ async def test_daemon_is_measured_after_its_first_process_has_exited(engine):
     first = int(await first_line(controller))
     assert await eventually(lambda: not Path(f"/proc/{first}").exists())
     assert UsageReader().read(first, controller._task.id).processes == 1
+
+
+async def test_login_restores_the_mark_for_a_later_crash(state_dir, start, tmp_path):
+    run = start("limits")
+    (sessions := tmp_path / "sessions").mkdir()
+    with (tmp_path / "sitecustomize.py").open("a") as file:
+        file.write("from workers.agent.executors.supervisor.plugin import logins\n")
+        file.write(f"logins._SESSIONS = {bytes(sessions)}\n")
+    async with host_engine(state_dir) as engine:
+        controller, worker = await run(engine)
+        assert task_marks.read(worker) is None
+        (tmp_path / "new").touch()
+        (tmp_path / "new").rename(sessions / "c1")  # as logind does
+        assert await eventually(lambda: task_marks.read(worker) is not None)
+        os.kill(await task_pid(controller), signal.SIGKILL)
+        await controller._wait_exited()
+        assert (is_alive(worker), (tmp_path / "stopped").exists()) == (False, True)
