@@ -29,7 +29,7 @@ def show(state_dir: Path, lines: int, worker: str | None, *, follow: bool) -> No
     if not path.is_file():
         path = _external_log_path(directory) or path
     if not path.is_file() and not read_log(directory):
-        message = f"{path} does not exist: in the foreground, swarmd logs to its terminal"
+        message = f"{path} does not exist: in the foreground, the log goes to the terminal"
         raise click.ClickException(message)
     matches = _process_filter(worker)
     unwritten = _unwritten(directory, path)
