@@ -38,8 +38,7 @@ async def run_node(
     """
     configure_process()
     logs.set_up("swarmd", config.log_level, config.log_format)
-    if dependencies is None and os.environ.get("SUPERVISOR_ENABLED"):
-        # Elsewhere, nothing would start it again, and Ctrl+Z suspends it on purpose.
+    if dependencies is None and _is_replaced_if_hung():
         dependencies = Dependencies(limits=Limits(parent_seconds=_HUNG_SECONDS))
     node, requests = Node(config, dependencies), RequestQueue()
     with requests.listen_for_signals():
@@ -62,6 +61,14 @@ async def run_node(
             error = NodeBrokenError(f"internal error: {failures.exceptions[0]!r}")
     on_closed()
     return _exit_status(error)
+
+
+def _is_replaced_if_hung() -> bool:
+    """Return whether supervisord would start the parent again.
+
+    In a terminal, Ctrl+Z suspends it on purpose. So do tests, to keep a subprocess down.
+    """
+    return "SUPERVISOR_ENABLED" in os.environ and "TESTS_SUSPEND_SWARMD" not in os.environ
 
 
 async def _handle_requests(

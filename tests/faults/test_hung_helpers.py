@@ -22,6 +22,7 @@ FIX = "run `swarmd stop --tasks` and then `swarmd start`"
 @pytest.fixture
 def node():
     with RealNode("--engine-addr=supervisor://") as node:
+        del node.environment["TESTS_SUSPEND_SWARMD"]
         node.start()
         yield node
 
@@ -30,10 +31,12 @@ def text(result):
     return " ".join((result.stdout + result.stderr).split())
 
 
-def test_hung_parent_is_replaced_and_the_programs_keep_running(node, tmp_path):
+@pytest.mark.parametrize("others", [[], ["manager"], ["agent"]])
+def test_hung_parent_is_replaced_and_the_programs_keep_running(node, tmp_path, others):
     Shell(node, tmp_path).run(HANDLER)
     programs, parent = node.settled(), node.pid
-    os.kill(parent, signal.SIGSTOP)
+    for pid in (parent, *map(node.worker_pid, others)):
+        os.kill(pid, signal.SIGSTOP)
     wait(lambda: not is_alive(parent), "the end of the parent", 60)
     node.wait_ready(without=parent)
     assert node.settled() == programs

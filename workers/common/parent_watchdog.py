@@ -1,10 +1,11 @@
 """Kill a parent that has stopped reading heartbeats, so that its supervisord replaces it."""
 
+import contextlib
 import os
 import signal
 
 from swarmd.common import logs
-from swarmd.system.processes import starvation
+from swarmd.system.processes import proc_stat, process_table, starvation
 
 log = logs.get_logger(__name__)
 
@@ -31,4 +32,13 @@ class ParentWatchdog:
         self._lost_seconds = starvation.measure(self._pid) if is_late else None
         if is_late and self._silence >= self._limit:
             log.error("killing the unresponsive parent process", extra=logs.fields(pid=self._pid))
+            self._kill()
+
+    def _kill(self) -> None:
+        """Kill the parent and its suspended children, which would keep the state locked."""
+        for pid in filter(proc_stat.is_suspended, process_table.all_pids()):
+            with contextlib.suppress(OSError):
+                if int(proc_stat.read(pid)[proc_stat.PARENT]) == self._pid:
+                    os.kill(pid, signal.SIGKILL)
+        with contextlib.suppress(ProcessLookupError):  # Another subprocess was faster.
             os.kill(self._pid, signal.SIGKILL)

@@ -40,7 +40,7 @@ CONTAINERS = Page("examples/containers/README.md")
 
 def add_server(cloud, installed, name):
     server = cloud.add_server(name, ADDRESS, installed)
-    server.check(f"{ENABLE}\n{START}")
+    server.check(f"systemctl set-environment TESTS_SUSPEND_SWARMD=1\n{ENABLE}\n{START}")
     return server
 
 

@@ -110,6 +110,7 @@ class RealNode:
             "SWARM_SOCKET": str(self.socket),
             "SWARM_RESOLVE_IMAGE": "never",  # never contact a public registry
             "SWARMD_NETWORKS": "off",  # leave the host's network devices alone
+            "TESTS_SUSPEND_SWARMD": "1",  # a suspended parent keeps a subprocess down
         }
         self._foreground: list[subprocess.Popen[bytes]] = []
         self._cgroup: Path | None = None
