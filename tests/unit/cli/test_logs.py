@@ -51,7 +51,7 @@ def test_process_filter_matches_text_and_json(
 
 def test_missing_log_file_is_explained(tmp_path: Path) -> None:
     result = CliRunner().invoke(logs, ["--state-dir", str(tmp_path)])
-    assert (1, True) == (result.exit_code, "logs to its terminal" in result.output)
+    assert (1, True) == (result.exit_code, "goes to the terminal" in result.output)
 
 
 def test_endless_line_is_split(show_logs: Callable[..., list[str]], tmp_path: Path) -> None:
