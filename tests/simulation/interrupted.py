@@ -8,7 +8,12 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.errors import FailedPreconditionError, OutOfSequenceError, SwarmError
+from swarmd.errors import (
+    FailedPreconditionError,
+    OutOfSequenceError,
+    ResourceExhaustedError,
+    SwarmError,
+)
 from workers.simulation.checker import Checker, Violation
 from workers.simulation.engine import Behaviour
 from workers.simulation.faults import Faults
@@ -130,6 +135,9 @@ async def _update(
     try:
         await client.UpdateService(request, None)
     except OutOfSequenceError:  # The updater wrote the service after it was read.
+        await _update(faults, service_id, edit, rollback)
+    except ResourceExhaustedError:  # The full disk has refused the request itself.
+        await asyncio.sleep(_RESTART_SECONDS)
         await _update(faults, service_id, edit, rollback)
 
 
