@@ -672,7 +672,7 @@ def deployment_that_never_ends(patch):
     patch.setattr(tracking.Tracker, "decide", lambda *_: None)
 
 
-@deployment_error("migrated", seed=36)
+@caught_by("migrated", "deployments", "tasks", seed=63, seconds=25, services=1)
 def working_release_that_waits_for_a_later_migration(patch):
     patch.setattr(migrations, "working_revision", lambda *_: None)
 
