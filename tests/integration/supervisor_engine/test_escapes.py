@@ -180,7 +180,7 @@ def test_marked_child_of_another_user_belongs_to_its_parent():
         assert set(TaskProcesses(mark, uid=2).find()) == {parent.pid, child}
 
 
-async def test_daemon_is_measured_after_its_first_process_has_exited(engine):
+async def test_daemon_is_measured_and_its_exit_is_a_failure(engine):
     task = host_task("sh", "-c", "setsid sleep 600 & echo $$")
     task.service_annotations.labels["swarmd.wait-for-children"] = "true"
     controller = engine.controller(task)
@@ -189,6 +189,9 @@ async def test_daemon_is_measured_after_its_first_process_has_exited(engine):
     first = int(await first_line(controller))
     assert await eventually(lambda: not Path(f"/proc/{first}").exists())
     assert UsageReader().read(first, controller._task.id).processes == 1
+    daemon = await controller._link.wait(task.id, lambda status: status.pid != first)
+    os.kill(daemon.pid, signal.SIGKILL)
+    assert str(await wait_exit_error(controller)) == "task: its background process has exited"
 
 
 async def test_login_restores_the_mark_for_a_later_crash(state_dir, start, tmp_path):

@@ -16,6 +16,7 @@ from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.task_labels import TaskLabel
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import background, time_limit
+from swarmd.rules import defaults
 from swarmd.rules.lifecycle import node_loss, one_off, reloads
 from swarmd.rules.replicas import traits
 from swarmd.rules.settings import options
@@ -280,6 +281,8 @@ class SupervisorController:
             )
         if error:
             raise error
+        if status.has_daemon and _must_keep_running(self._task):  # Its exit code is unknown.
+            raise ExitError(0, "task: its background process has exited")
 
     async def _probe(self, check: HealthCheck) -> health.Result:
         try:
@@ -370,6 +373,11 @@ def _stop_of(status: ProgramStatus) -> tuple[StopReason, str] | None:
     if status.watchdog_failure:
         return StopReason.WATCHDOG, f"task: unhealthy: {status.watchdog_failure}"
     return None
+
+
+def _must_keep_running(task: api.Task) -> bool:
+    is_restarted = defaults.restart_condition(task.spec) == api.RestartPolicy.ANY
+    return is_restarted and not tasks.belongs_to_job(task)
 
 
 def _waits_for_dependencies(task: api.Task) -> bool:

@@ -154,6 +154,7 @@ class ProgramStatus:
     cgroups: list[str] = field(default_factory=list)  # paths of its cgroup.procs files
     announced_pid: int = 0  # from MAINPID= in a notification; not verified
     survivors: list[int] = field(default_factory=list)  # after the main process exited by itself
+    has_daemon: bool = False  # it ran on after its first process, whose exit code this has
     stop_problem: str = ""  # why the stop was not graceful
     watchdog_failure: str = ""  # the agent stops such a program
 

@@ -106,7 +106,7 @@ class Descendants:
                 self._finalize(watch)
                 return
             if process.pid not in pids:  # Report and signal a live PID, never a reused one.
-                process.pid = oldest_orphan(pids)
+                process.pid, process.findings.has_daemon = oldest_orphan(pids), True
                 process.owner.on_change(process)
         # Align the checks, so that all tasks share one wake-up.
         watch.due = (time.monotonic() // _RUN_POLL_SECONDS + 1) * _RUN_POLL_SECONDS

@@ -101,6 +101,7 @@ class Findings:
     survivors: list[int] = field(default_factory=list)
     stop_problems: list[str] = field(default_factory=list)
     stuck: str = ""
+    has_daemon: bool = False
 
 
 class TaskProcess(Subprocess):  # type: ignore[misc]
@@ -214,6 +215,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             cgroups=self.resources.cgroup_files,
             announced_pid=findings.announced_pid,
             survivors=findings.survivors,
+            has_daemon=findings.has_daemon,
             stop_problem="; ".join(findings.stop_problems),
             watchdog_failure=findings.watchdog_failure,
         )
