@@ -16,7 +16,7 @@ from tests.support.objects import builders
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(120)]
 
-# Daemonizes with a double fork. With "clean", the daemon also clears swarmd's environment markers.
+# Daemonizes with a double fork. With "clean", the daemon also clears its environment.
 DAEMON = """
 import os, sys, time
 if os.fork() == 0:
@@ -131,8 +131,6 @@ def test_task_ignoring_stop_signal_is_killed_after_grace_period(node: RealNode) 
 
 @pytest.mark.parametrize("marks", ["kept", "clean"])
 def test_forked_daemon_is_killed_with_its_service(node: RealNode, marks: str) -> None:
-    if marks == "clean" and os.getuid() != 0:
-        pytest.skip("tracking a daemon without markers requires cgroups")
     file = node.root / f"daemon-{marks}"
     service = node.create_service("python3", "-c", DAEMON, str(file), marks)
     (main,) = node.wait_running(service, 1).values()

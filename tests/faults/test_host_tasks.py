@@ -28,7 +28,7 @@ from workers.agent.executors.supervisor.plugin.spawner import BURST_STARTS
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(60)]
 
-# Forks a child into a new session. With "clean", the child clears swarmd's environment markers.
+# Forks a child into a new session. With "clean", the child clears its environment.
 FORKS = """
 import os, sys, time
 if os.fork() == 0:
@@ -55,8 +55,6 @@ async def engine(state_dir: StateDir) -> AsyncIterator[HostEngine]:
 async def test_killed_supervisord_leaves_no_orphans(
     engine: HostEngine, tmp_path: Path, marks: str
 ) -> None:
-    if marks == "clean" and os.getuid() != 0:
-        pytest.skip("tracking processes without markers requires cgroups")
     file = tmp_path / "pid"
     controller = await engine.start_task("python3", "-c", FORKS, str(file), marks)
     assert await eventually(lambda: file.exists() and file.read_text().strip() != "")

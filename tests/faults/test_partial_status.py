@@ -70,4 +70,4 @@ def test_states_without_an_agent_or_supervisord_are_not_healthy(nodes):
         code, verdict = status(manager, "db")
     finally:
         os.kill(pid, signal.SIGCONT)
-    assert (code, "did not respond" in verdict, "outdated" in verdict) == (4, True, True)
+    assert (code, "does not respond" in verdict, "outdated" in verdict) == (4, True, True)
