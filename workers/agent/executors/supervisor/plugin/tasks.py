@@ -130,8 +130,8 @@ class Tasks:
         found = {task: pids for task in self._leftovers if (pids := task.find(since))}
         self._leftovers = list(found)
         problems = [describe_stuck(pids, "a program's earlier run") for pids in found.values()]
-        problems += (process.findings.stuck for process in self.processes.values())
-        return [problem for problem in problems if problem]
+        stuck = (process for process in self.processes.values() if process.findings.stuck)
+        return problems + [item.findings.stuck for item in stuck if item.members.find(since)]
 
     # Requests from the agent. All are idempotent.
 
