@@ -3,6 +3,7 @@
 import os
 import signal
 import socket
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -22,9 +23,11 @@ from tests.support.servers.host_engine import (
 from workers.agent.executors.errors import ExecutorError
 from workers.agent.executors.supervisor import survivors
 from workers.agent.executors.supervisor.controller import SupervisorController
+from workers.agent.executors.supervisor.link import Link
 
 pytestmark = pytest.mark.timeout(60)
 as_root = pytest.mark.skipif(os.getuid() != 0, reason="needs root")
+UNUSED_PID = 1 << 22
 HOUR = times.duration(3600)
 STOP, RELOAD = "swarmd.stop-command", "swarmd.reload-command"
 SERVER = """
@@ -83,6 +86,23 @@ async def test_commands_get_the_main_pid(engine: HostEngine, sandbox: str) -> No
         await controller.shutdown()
         assert ["ready", "reloaded", "quit", "nobody", "/usr", "red"] == await words(controller)
         assert "" == await controller.stop_problem()
+
+
+@as_root
+async def test_reload_waits_for_the_successor_of_an_exited_launcher(
+    engine: HostEngine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    labels = {"swarmd.sandbox": "true", RELOAD: "kill -1 $MAINPID"}
+    controller = await engine.start_task("sh", "-c", SERVER, labels=labels, user="nobody")
+    await first_line(controller)
+    current = Link.status
+
+    async def outdated(link: Link, task_id: str):
+        monkeypatch.setattr(Link, "status", current)
+        return replace(await current(link, task_id), pid=UNUSED_PID)
+
+    monkeypatch.setattr(Link, "status", outdated)
+    await controller.run_reload_command()
 
 
 async def test_stop_signal_follows_the_command_for_any_client(engine: HostEngine) -> None:

@@ -314,7 +314,7 @@ class SupervisorController:
 
     async def _require_running(self) -> ProgramStatus:
         status = await self._link.status(self._task.id)
-        if status and status.pid and not status.cgroups:  # A forked daemon is found by a scan.
+        if status and status.pid:  # After a launcher has exited, the next status has the daemon.
             status = await self._wait_briefly(lambda s: not s.pid or main_process.exists(s.pid))
         if status is None or not status.pid or status.survivors:
             raise GoneError("the task is not running")
