@@ -14,7 +14,7 @@ from swarmd.ctl.daily.logs import logs as program_logs
 from swarmd.ctl.json_client import names_argument
 from swarmd.ctl.logs.streaming import logs_options
 from swarmd.ctl.output.render import is_terminal
-from swarmd.node.plan import STOP_ORDER
+from swarmd.ipc.subprocesses import STOP_ORDER
 
 _NODE_LINES: Final = 100
 

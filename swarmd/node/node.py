@@ -40,6 +40,7 @@ from swarmd.ipc.messages import (
     encode,
 )
 from swarmd.ipc.pipe import MAX_LINE_BYTES
+from swarmd.ipc.subprocesses import AGENT_WORKER, MANAGER_WORKER, NAMES_WORKER, WEB_WORKER
 from swarmd.node import plan
 from swarmd.node.errors import (
     NodeBrokenError,
@@ -234,7 +235,7 @@ class Node:
 
     def _on_listeners(self, has_new_socket: bool) -> None:
         if has_new_socket and self._worker_group is not None:
-            self._worker_group.retire(plan.WEB_WORKER)  # It inherits the sockets when it starts.
+            self._worker_group.retire(WEB_WORKER)  # It inherits the sockets when it starts.
         self._changed.set()
 
     async def _watch_state_dir(self, lock: int) -> None:
@@ -259,9 +260,7 @@ class Node:
             raise CannotBootError(msg)
 
         def supervisor(name: str) -> Supervisor:
-            return self._create_supervisor(
-                name, lock, listeners if name == plan.WEB_WORKER else None
-            )
+            return self._create_supervisor(name, lock, listeners if name == WEB_WORKER else None)
 
         async with WorkerGroup(supervisor, self._changed.set) as workers:
             self._worker_group = workers
@@ -270,7 +269,7 @@ class Node:
                 self._facts = plan.with_listeners(
                     replace(self._facts, web=bool(listeners.descriptors)),
                     listeners.problem,
-                    self._workers.get(plan.MANAGER_WORKER),
+                    self._workers.get(MANAGER_WORKER),
                 )
                 workers.apply(
                     plan.config_messages(self._facts, configure, LogLevel(self._log_level))
@@ -296,7 +295,7 @@ class Node:
         attempts: set[int] = set()
         while self._stopping_tasks and not (self._error or workers.error):
             self._changed.clear()
-            agent = self._workers.get(plan.AGENT_WORKER)
+            agent = self._workers.get(AGENT_WORKER)
             if agent is None or agent.version not in ("", swarmd.__version__):
                 return
             attempts.add(agent.restarts)
@@ -324,7 +323,7 @@ class Node:
         dependencies, command = self._dependencies, self._dependencies.command(name)
         activation = _activate_immediately if name in plan.OPTIONAL else None
         limits = dependencies.limits
-        if name == plan.AGENT_WORKER and limits.longest_backoff_seconds > _AGENT_BACKOFF_SECONDS:
+        if name == AGENT_WORKER and limits.longest_backoff_seconds > _AGENT_BACKOFF_SECONDS:
             limits = replace(limits, longest_backoff_seconds=_AGENT_BACKOFF_SECONDS)
         if listeners:
             command = replace(
@@ -348,9 +347,9 @@ class Node:
 
     def _on_worker_change(self, state: WorkerState) -> None:
         self._workers[state.name] = state
-        if state.name == plan.NAMES_WORKER:
+        if state.name == NAMES_WORKER:
             self._facts = plan.with_dns_state(self._facts, state)
-        elif state.name == plan.AGENT_WORKER:
+        elif state.name == AGENT_WORKER:
             self._facts = replace(self._facts, agent=state)
         if state.is_failing:
             self._dependencies.template.close()  # It would keep the code from before a repair.

@@ -28,18 +28,18 @@ from swarmd.ipc.messages import (
     UnlockKey,
     Up,
 )
+from swarmd.ipc.subprocesses import (
+    AGENT_WORKER,
+    ETCD_WORKER,
+    MANAGER_WORKER,
+    NAMES_WORKER,
+    WEB_WORKER,
+)
 from swarmd.supervision.phases import Phase
 from swarmd.supervision.supervisor import WorkerState
 
-AGENT_WORKER: Final = "agent"
-MANAGER_WORKER: Final = "manager"
-ETCD_WORKER: Final = "etcd"
-WEB_WORKER: Final = "web"
-NAMES_WORKER: Final = "names"
 OPTIONAL: Final = frozenset({WEB_WORKER, NAMES_WORKER})
 """Subprocesses that do not affect readiness, and whose failure does not stop the node."""
-STOP_ORDER: Final = (WEB_WORKER, AGENT_WORKER, MANAGER_WORKER, ETCD_WORKER, NAMES_WORKER)
-"""The agent sends its final statuses to the manager, which in turn needs etcd."""
 
 # The role is the X.509 organizational unit, encoded as OID 2.5.4.11 followed by a type byte, a
 # length byte and the text.

@@ -8,7 +8,7 @@ from typing import Self
 from swarmd.common.concurrency import wait_any
 from swarmd.errors import SwarmError
 from swarmd.ipc.messages import Down
-from swarmd.node.plan import STOP_ORDER
+from swarmd.ipc.subprocesses import STOP_ORDER
 from swarmd.supervision.supervisor import Supervisor, WorkerFatalError, WorkerRefusedError
 
 
