@@ -30,7 +30,7 @@ from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.advice import check_listen_addresses, describe_failures
 from swarmd.ctl.views import events, explanations, states
 from swarmd.ctl.views.condition import get_condition, usage_section
-from swarmd.errors import InvalidArgumentError, NotFoundError
+from swarmd.errors import InvalidArgumentError, NotFoundError, SwarmError
 from swarmd.rules.display import commits
 from swarmd.rules.lifecycle import breakers
 from swarmd.rules.program_names import Match
@@ -179,10 +179,12 @@ async def _list_oom_kills(control: Control, tasks: list[api.Task]) -> list[str]:
 async def _resolve_subject(control: Control, name: str, kind: str | None) -> tuple[str, Any]:
     """Return the matching kind and object, preferring an exact name or ID to an ID prefix."""
     matches: list[tuple[str, Any]] = []
+    error: SwarmError = NotFoundError(kind or "program", name)
     for candidate_kind in (kind,) if kind else _KINDS:
         try:
             subject = await resolve(control, candidate_kind, name)
-        except NotFoundError:
+        except (NotFoundError, InvalidArgumentError) as failure:  # A name may begin many IDs.
+            error = error if isinstance(failure, NotFoundError) else failure
             continue
         if name in (subject.id, display_name(subject)):
             return candidate_kind, subject
@@ -192,8 +194,8 @@ async def _resolve_subject(control: Control, name: str, kind: str | None) -> tup
             return "stack", match
         if match.name.lower() != name.lower():
             return await _resolve_subject(control, match.name, kind)
-    if not matches:
-        raise NotFoundError(kind or "program", name)
+    if not matches or isinstance(error, InvalidArgumentError):
+        raise error
     if len(matches) > 1:
         kinds = " and ".join(candidate_kind for candidate_kind, _ in matches)
         raise InvalidArgumentError(
