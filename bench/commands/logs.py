@@ -1,80 +1,168 @@
-"""python -m bench.commands.logs: `service logs --tail 100` by retained size, and output throughput.
+"""Time searching and following logs beside PM2 and journalctl: python -m bench.commands.logs.
 
-Each task writes 20 MB and is then removed by scaling its service to zero.
+Both managers run the same programs. journalctl reads the same lines from a journal file, if the
+package systemd-journal-remote is installed. Each search is timed until `grep` returns.
 """
 
+import contextlib
 import os
+import shlex
 import statistics
 import subprocess
 import sys
 import time
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
+import psutil
+from rich.console import Console
+from rich.table import Table
 
 from bench.harness.daemon import Daemon, daemon, wait
+from bench.harness.pm2 import pm2_command
+from bench.supervisord.managers import prepare_host
 
-_TASK_MB: Final = 20
-_THROUGHPUT_MB: Final = 200
-_WRITE: Final = f"yes {'x' * 99} | head -c {{}}MB; touch {{}}; exec sleep 100000"
+_JOURNAL_REMOTE: Final = Path("/lib/systemd/systemd-journal-remote")
+_LINE: Final = "GET /orders/%08d 200 " + "x" * 74 + "\n"  # 100 bytes
+_WRITER: Final = f"""
+import os, sys, tempfile, time
+lines, burst = map(int, sys.argv[1:3])
+for start in range(0, lines, burst):
+    os.write(1, "".join({_LINE!r} % n for n in range(start, start + burst)).encode())
+    time.sleep(0.001)
+tempfile.mkstemp(dir=sys.argv[3])
+time.sleep(100000)
+"""
+_TICKER: Final = """
+import os, time
+while True:
+    os.write(1, b"tick %f\\n" % time.time())
+    time.sleep(0.037)
+"""
+_TICKS: Final = 100
+_PM2_MAX_MEGABYTES: Final = 10  # It prints no more of a file.
+
+Command = Sequence[str]
+
+
+class Case(NamedTuple):
+    """An input. `burst` is the number of lines in each write, which share a timestamp."""
+
+    megabytes: int
+    replicas: int
+    burst: int
+
+    @property
+    def lines(self) -> int:
+        return self.megabytes * 10_000
+
+
+_CASES: Final = {
+    "10 MB, 1 replica": Case(10, 1, 100),
+    "38 MB, 1 replica": Case(38, 1, 100),
+    "100 MB, 4 replicas": Case(100, 4, 100),
+    "10 MB, 8 replicas, line by line": Case(10, 8, 1),
+}
 
 
 @click.command()
-@click.option("--rounds", default=9, type=click.IntRange(1), help="Rounds to take the median of.")
-@click.option("--megabytes", default=1000, type=click.IntRange(100), help="The larger size.")
-def main(rounds: int, megabytes: int) -> None:
-    """Compare the time to read the last lines of a small and a large archive."""
-    with daemon() as node:
-        node.environment = {"SWARMD_MAX_RETAINED_LOG_BYTES": str(megabytes << 22)}
+@click.option("--rounds", default=3, type=click.IntRange(1), help="Rounds to take the median of.")
+def main(rounds: int) -> None:
+    """Print the median of each tool, and the peak memory of swarmd's command."""
+    prepare_host()
+    columns = "swarmd", "swarmd, JSON", "pm2", "journalctl"
+    table = Table("", *columns, "swarmd, MiB", box=None, pad_edge=False)
+    with daemon() as node, contextlib.ExitStack() as stack:
         node.start()
-        samples: dict[str, list[float]] = {}
-        for size in dict.fromkeys((100, megabytes)):
-            _retain(node, f"{size}mb", size)
-            samples[f"{size}mb"] = []
-        os.sync()
-        for _ in range(rounds):
-            for name, seconds in samples.items():
-                start = time.monotonic()
-                lines = _ctl(node, "service", "logs", "--tail", "100", name).count("\n")
-                seconds.append(time.monotonic() - start)
-                assert lines == 100, lines  # noqa: PLR2004
-        click.echo(f"load {os.getloadavg()[0]:.1f}")
-        for name, seconds in samples.items():
-            click.echo(f"--tail 100 with {name} retained: {statistics.median(seconds):.3f} s")
-        for flags in ((), ("--log-driver=file", f"--log-opt=path={node.home}/out.log")):
-            rate = _THROUGHPUT_MB / _write_seconds(node, f"writer{len(flags)}", flags)
-            click.echo(
-                f"output with {'the file' if flags else 'the default'} driver: {rate:.0f} MB/s"
-            )
+        stack.callback(_run, (*pm2_command(node.home / "pm2"), "kill"))
+        for number, (title, case) in enumerate(_CASES.items()):
+            commands = _prepare(node, f"app{number}", case)
+            seconds, mebibytes = _search(commands, case, rounds)
+            cells = (f"{seconds[name]:.2f}" if name in seconds else "" for name in columns)
+            table.add_row(f"{title}, s", *cells, f"{mebibytes:.0f}")
+        swarmd, pm2 = _start(node, "ticker", 1, _TICKER)
+        delays = _follow([*swarmd, "--follow", "--tail=0"]), _follow([*pm2, "--lines=0"])
+        table.add_row("Delay of --follow, ms", f"{delays[0]:.1f}", "", f"{delays[1]:.1f}")
+    click.echo(f"load {os.getloadavg()[0]:.1f}")
+    Console(width=120).print(table)
 
 
-def _ctl(node: Daemon, *args: str) -> str:
-    command = [sys.executable, "-m", "swarmd.ctl", "--socket", str(node.socket), *args]
-    return subprocess.run(command, check=True, capture_output=True, text=True).stdout
+def _start(node: Daemon, name: str, replicas: int, *code: str) -> tuple[Command, Command]:
+    """Run a Python program under both managers, and return the commands that print its log."""
+    swarmd, state = str(Path(sys.executable).with_name("swarmd")), node.state_dir.root
+    pm2, script = pm2_command(node.home / "pm2"), node.home / f"{name}.py"
+    script.write_text(code[0])
+    create = ["service", "create", "--detach", f"--name={name}", f"--replicas={replicas}", "host"]
+    program = [sys.executable, str(script), *code[1:]]
+    _run([sys.executable, "-m", "swarmd.ctl", f"--socket={node.socket}", *create, *program])
+    for _ in range(replicas):
+        _run([*pm2, "start", program[0], "--force", f"--name={name}", "--", *program[1:]])
+    return [swarmd, "logs", f"--state-dir={state}", name], [*pm2, "logs", name]
 
 
-def _create(node: Daemon, name: str, script: str, *flags: str) -> None:
-    _ctl(node, "service", "create", "--detach", "--name", name, *flags, "host", "sh", "-c", script)
+def _prepare(node: Daemon, name: str, case: Case) -> dict[str, Command]:
+    (done := node.home / name).mkdir()
+    arguments = str(case.lines // case.replicas), str(case.burst), str(done)
+    swarmd, pm2 = _start(node, name, case.replicas, _WRITER, *arguments)
+    wait(lambda: len(list(done.iterdir())) == 2 * case.replicas)
+    commands: dict[str, Command] = {
+        "swarmd": swarmd,
+        "swarmd, JSON": [*swarmd, "--format=json"],
+    }
+    if case.megabytes <= _PM2_MAX_MEGABYTES:
+        commands["pm2"] = [*pm2, "--nostream", f"--lines={case.lines}"]
+    if _JOURNAL_REMOTE.exists() and case.replicas == 1:
+        entries, journal = b"".join(_journal_entries(name, case)), done / "app.journal"
+        write = [str(_JOURNAL_REMOTE), f"--output={journal}", "-"]
+        subprocess.run(write, input=entries, check=True, capture_output=True)
+        commands["journalctl"] = ["journalctl", f"--directory={done}", f"--identifier={name}"]
+    os.sync()
+    return commands
 
 
-def _retain(node: Daemon, name: str, megabytes: int) -> None:
-    done = node.home / "done"
-    flags = ("--replicas=0", f"--log-retention-size={2 * megabytes}m")
-    _create(node, name, _WRITE.format(_TASK_MB, done), *flags)
-    for _ in range(megabytes // _TASK_MB):
-        _ctl(node, "service", "scale", "--detach", f"{name}=1")
-        wait(done.exists)
-        done.unlink()
-        _ctl(node, "service", "scale", "--detach", f"{name}=0")
-        wait(lambda: not any(node.state_dir.tasks.iterdir()))
+def _journal_entries(name: str, case: Case) -> Iterator[bytes]:
+    start = time.time_ns() // 1000
+    for number in range(case.lines):
+        yield (
+            f"__REALTIME_TIMESTAMP={start + number}\n__MONOTONIC_TIMESTAMP={number + 1}\n"
+            f"_BOOT_ID={'1' * 32}\nSYSLOG_IDENTIFIER={name}\nMESSAGE={_LINE % number}\n"
+        ).encode()
 
 
-def _write_seconds(node: Daemon, name: str, flags: tuple[str, ...]) -> float:
-    start, done = (Path(node.home, f"{name}.{event}") for event in ("start", "done"))
-    _create(node, name, f"touch {start}; {_WRITE.format(_THROUGHPUT_MB, done)}", *flags)
-    wait(done.exists)
-    return done.stat().st_mtime - start.stat().st_mtime
+def _search(
+    commands: Mapping[str, Command], case: Case, rounds: int
+) -> tuple[dict[str, float], float]:
+    samples: dict[str, list[float]] = {name: [] for name in commands}
+    for _ in range(rounds):
+        for name, command in commands.items():
+            begin = time.monotonic()
+            found = _run(["sh", "-c", f"{shlex.join(command)} | grep -c /orders/"])
+            samples[name].append(time.monotonic() - begin)
+            if int(found) != case.lines:
+                raise click.ClickException(f"{name} printed {found.strip()} of {case.lines} lines")
+    with psutil.Popen(commands["swarmd"], stdout=subprocess.DEVNULL) as process:
+        usage = os.wait4(process.pid, 0)[2]
+    medians = {name: statistics.median(values) for name, values in samples.items()}
+    return medians, usage.ru_maxrss / 1024
+
+
+def _follow(command: Command) -> float:
+    """Return the median milliseconds from a program's write until the command prints it."""
+    delays: list[float] = []
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        for line in process.stdout or ():
+            if "tick " in line:
+                delays.append(1000 * (time.time() - float(line.split()[-1])))
+            if len(delays) == _TICKS:
+                break
+        process.terminate()
+    return statistics.median(delays)
+
+
+def _run(command: Command) -> str:
+    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
 if __name__ == "__main__":
