@@ -8,8 +8,8 @@ import durationpy
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-_NANOS: Final = 1_000_000_000
-_MAX_SECONDS: Final = ((1 << 63) - 1) // _NANOS  # the limit of Go's time.Duration
+NANOS: Final = 1_000_000_000
+_MAX_SECONDS: Final = ((1 << 63) - 1) // NANOS  # the limit of Go's time.Duration
 LATEST: Final = 253_370_764_800
 """The start of the year 9999, the last one that a date can be formatted in."""
 GO_DURATION: Final = re.compile(r"[-+]?(?:0|(?:(?:\d+\.?\d*|\.\d+)(?:[nuµμm]?s|m|h))+)", re.ASCII)
@@ -17,18 +17,18 @@ GO_DURATION: Final = re.compile(r"[-+]?(?:0|(?:(?:\d+\.?\d*|\.\d+)(?:[nuµμm]?s
 
 def timestamp(seconds: float) -> Timestamp:
     """Convert a Unix time, which may be negative, to a Timestamp."""
-    whole, nanos = divmod(_to_nanos(seconds), _NANOS)  # a Timestamp's nanos are never negative
+    whole, nanos = divmod(to_nanos(seconds), NANOS)  # a Timestamp's nanos are never negative
     return Timestamp(seconds=whole, nanos=nanos)
 
 
 def is_valid(message: Timestamp) -> bool:
     """Return whether a timestamp from another host can be displayed in every time zone."""
-    return 0 <= message.seconds <= LATEST and 0 <= message.nanos < _NANOS
+    return 0 <= message.seconds <= LATEST and 0 <= message.nanos < NANOS
 
 
 def duration(seconds: float) -> Duration:
     """Convert seconds to a Duration. Protobuf requires both fields to have the same sign."""
-    whole, nanos = divmod(abs(_to_nanos(seconds)), _NANOS)
+    whole, nanos = divmod(abs(to_nanos(seconds)), NANOS)
     sign = -1 if seconds < 0 else 1
     return Duration(seconds=sign * whole, nanos=sign * nanos)
 
@@ -58,10 +58,11 @@ def format_duration(seconds: float) -> str:
 
 def seconds(message: Timestamp | Duration) -> float:
     """Convert a Timestamp or Duration to seconds. An unset message is 0."""
-    return message.seconds + message.nanos / _NANOS
+    return message.seconds + message.nanos / NANOS
 
 
-def _to_nanos(seconds: float) -> int:
+def to_nanos(seconds: float) -> int:
+    """Convert seconds to nanoseconds."""
     # Convert the fraction separately: a float cannot represent a current date in nanoseconds.
     whole = int(seconds)
-    return whole * _NANOS + round((seconds - whole) * _NANOS)
+    return whole * NANOS + round((seconds - whole) * NANOS)

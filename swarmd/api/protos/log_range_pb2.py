@@ -23,15 +23,18 @@ _sym_db = _symbol_database.Default()
 
 
 from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__pb2
+from swarmd.api.protos import logbroker_pb2 as swarmd_dot_api_dot_protos_dot_logbroker__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!swarmd/api/protos/log_range.proto\x12\tswarmd.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"6\n\x08LogRange\x12*\n\x05until\x18\xe8\x07 \x01(\x0b\x32\x1a.google.protobuf.Timestampb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!swarmd/api/protos/log_range.proto\x12\tswarmd.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!swarmd/api/protos/logbroker.proto\"O\n\x08LogRange\x12*\n\x05until\x18\xe8\x07 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x17\n\x0e\x61\x63\x63\x65pts_blocks\x18\xe9\x07 \x01(\x08\"[\n\x08LogBlock\x12\x0e\n\x05sizes\x18\xe8\x07 \x03(\r\x12\x0e\n\x05nanos\x18\xe9\x07 \x03(\x03\x12/\n\x07streams\x18\xea\x07 \x03(\x0e\x32\x1d.docker.swarmkit.v1.LogStreamb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'swarmd.api.protos.log_range_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_LOGRANGE']._serialized_start=81
-  _globals['_LOGRANGE']._serialized_end=135
+  _globals['_LOGRANGE']._serialized_start=116
+  _globals['_LOGRANGE']._serialized_end=195
+  _globals['_LOGBLOCK']._serialized_start=197
+  _globals['_LOGBLOCK']._serialized_end=288
 # @@protoc_insertion_point(module_scope)

@@ -22,7 +22,7 @@ from swarmd.rules.runtime import task_logs
 
 _REPLICA: Final = re.compile(r"(.+)\.([1-9][0-9]{0,8})")
 _TASK_ID: Final = re.compile(  # alone, or in the prefix of a line
-    rf"(?:[^.]+\.[^.]+\.)?([0-9a-z]{{{task_logs.MIN_PREFIX_CHARS},}})(?:@.*)?"
+    rf"(?:[^.]+\.){{0,2}}([0-9a-z]{{{task_logs.MIN_PREFIX_CHARS},}})(?:@.*)?"
 )
 _LAST_LINE: Final = -2
 

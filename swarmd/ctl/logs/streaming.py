@@ -20,14 +20,14 @@ from swarmd.ctl.client.reconnection import wait_for_manager
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.logs.buffering import suggest_unbuffered
-from swarmd.ctl.logs.order import Trim, in_order
+from swarmd.ctl.logs.order import in_order
 from swarmd.ctl.logs.printers import JsonPrinter, TextPrinter, create_printer
-from swarmd.ctl.logs.resume import LogPositions
 from swarmd.ctl.logs.sources import Sources, find_sources
-from swarmd.ctl.logs.tails import ReplicaTails
 from swarmd.ctl.logs.times import parse_time
 from swarmd.errors import ExitStatus
-from swarmd.rules.runtime import task_logs
+from swarmd.rules.runtime import log_blocks, task_logs
+from swarmd.rules.runtime.log_order import ReplicaTails
+from swarmd.rules.runtime.log_positions import LogPositions
 
 _DELIVERY_SECONDS: Final = 2.0  # for lines written just before --until
 _NO_LINES: Final = -1  # see _parse_tail
@@ -104,16 +104,16 @@ async def show_logs(
     if request.options.follow:
         await _warn_about_down_nodes(control, list(services), tasks)
     has_tail = is_daily and request.options.tail < _NO_LINES and not sources.has_task_ids
-    trim = await _trim_replicas(control, sources, int(flags["tail"])) if has_tail else iter
+    tails = await _create_tails(control, sources, int(flags["tail"])) if has_tail else None
     is_whole = not (flags["since"] or flags["until"] or flags["streams"])
     explains = is_whole and flags["output_format"] == "text" and (is_daily or sys.stderr.isatty())
     if explains and request.options.follow:
         await suggest_unbuffered(control, services)
-    printer = create_printer(control, services, flags, merges=is_daily)
+    printer = create_printer(control, services, flags, is_daily=is_daily)
     resumes = request.options.follow and (is_daily or control.settings.hosts)
     positions = LogPositions(request.options, time.time_ns()) if resumes else None
     has_sources = services or task_ids
-    streams = [_print_logs(control, request, printer, trim, positions)] if has_sources else []
+    streams = [_print_logs(control, request, printer, tails, positions)] if has_sources else []
     if awaits_new:
         streams.append(_print_new(control, names, request, printer))
     try:
@@ -132,10 +132,10 @@ async def show_logs(
     return 0
 
 
-async def _trim_replicas(control: Control, sources: Sources, count: int) -> Trim:
+async def _create_tails(control: Control, sources: Sources, count: int) -> ReplicaTails:
     service_ids = list(sources.services)
     of_services = await list_tasks(control, service_ids=service_ids) if service_ids else []
-    return ReplicaTails(count, [*sources.tasks, *of_services])
+    return ReplicaTails(count, [*sources.tasks, *of_services], time.time)
 
 
 async def _print_new(
@@ -154,7 +154,7 @@ async def _print_new(
         positions.rewind(options)
         selector = api.LogSelector(service_ids=service_ids)
         request = api.SubscribeLogsRequest(selector=selector, options=options)
-        await _print_logs(control, request, printer, iter, positions)
+        await _print_logs(control, request, printer, None, positions)
 
     await new_services.follow(control, names, first.selector.service_ids, show)
     return True
@@ -164,7 +164,7 @@ async def _print_logs(
     control: Control,
     request: api.SubscribeLogsRequest,
     printer: TextPrinter | JsonPrinter,
-    trim: Trim,
+    tails: ReplicaTails | None,
     positions: LogPositions | None,
 ) -> bool:
     """Print the available lines before raising any error. Return whether there were any.
@@ -176,18 +176,19 @@ async def _print_logs(
     follow, (_, until) = request.options.follow, task_logs.time_range(request.options)
     is_limited = follow and until < math.inf
     printed = False
+    log_blocks.accept(request.options)
     while True:
         timeout = max(0, until - time.time()) + _DELIVERY_SECONDS if is_limited else None
         try:
             responses = control.logs.SubscribeLogs(request, timeout=timeout)
-            async for messages in in_order(responses, follow=follow, trim=trim):
-                for message in messages:
-                    is_due = until == math.inf or times.seconds(message.timestamp) <= until
-                    if is_due and not (positions and positions.is_replayed(message)):
-                        printed = True
-                        await printer.show(message)
-                        if positions:
-                            positions.record(message)
+            async for passages in in_order(responses, follow=follow, tails=tails):
+                due = positions.omit_replayed(passages) if positions else passages
+                if until < math.inf:
+                    due = [passage for passage in due if passage.nanos / times.NANOS <= until]
+                printed |= bool(due)
+                await printer.show(due)
+                if positions:
+                    positions.record(due)
                 printer.flush()
         except aio.AioRpcError as error:
             if is_limited and error.code() is StatusCode.DEADLINE_EXCEEDED:
@@ -197,7 +198,7 @@ async def _print_logs(
             printer.flush()
             await wait_for_manager(control, error)
             positions.rewind(request.options)
-            trim = iter
+            tails = None
         else:
             return printed
 

@@ -1,8 +1,9 @@
 """Explain why a service has not converged, and suggest commands to fix it."""
 
 import contextlib
-from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections import defaultdict, deque
+from collections.abc import Collection, Mapping
+from itertools import chain
 from typing import Final
 
 from swarmd import api
@@ -12,7 +13,6 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.api.protos.explain_pb2 import ExplainServiceRequest, NodeVerdict, Placement
 from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.common.concurrency import time_limit
-from swarmd.common.text import strip_colors
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_tasks
 from swarmd.ctl.output.render import format_age
@@ -27,6 +27,7 @@ from swarmd.rules.releases import canaries
 from swarmd.rules.releases.reports import summarize
 from swarmd.rules.releases.verdicts import Progress
 from swarmd.rules.replicas import failures
+from swarmd.rules.runtime import log_blocks
 from swarmd.rules.scheduling import node_problems
 from swarmd.rules.scheduling.placement_keys import unmet
 
@@ -188,14 +189,11 @@ async def fetch_log_tail(
         selector=api.LogSelector(task_ids=[task_id]),
         options=api.LogSubscriptionOptions(tail=-_MAX_LOG_LINES - 1),
     )
-    data = bytearray()
+    log_blocks.accept(request.options)
+    lines: deque[str] = deque(maxlen=_MAX_LOG_LINES)
     with contextlib.suppress(aio.AioRpcError, TimeoutError):
         async with time_limit(seconds):
             async for response in control.logs.SubscribeLogs(request):
-                data += b"".join(message.data for message in response.messages)
-    return last_lines(strip_colors(data.decode(errors="replace")).splitlines())
-
-
-def last_lines(lines: Iterable[str]) -> list[str]:
-    """Return the last few non-blank lines, with control characters escaped."""
-    return [printable(line.expandtabs()) for line in lines if line.strip()][-_MAX_LOG_LINES:]
+                for passage in chain.from_iterable(map(log_blocks.unpack, response.messages)):
+                    lines += passage.excerpts()
+    return [printable(line.expandtabs()) for line in lines]

@@ -43,16 +43,3 @@ def selects_removed(task_ids: Collection[str], service_id: str, slot: int, task_
     """Return whether a selector names a removed task by its replica, its ID or an ID prefix."""
     prefixes = (task_id[:length] for length in range(MIN_PREFIX_CHARS, len(task_id)))
     return any(key in task_ids for key in (task_id, replica_key(service_id, slot), *prefixes))
-
-
-def removed_slot(message: api.LogMessage) -> int | None:
-    """Return the slot of a removed task (0 if it was global), or None for any other task."""
-    for attribute in message.attrs:
-        if attribute.key == SLOT_ATTRIBUTE and attribute.value.isdecimal():
-            return int(attribute.value[:18])
-    return None
-
-
-def details(message: api.LogMessage) -> dict[str, str]:
-    """Return the attributes that the log driver added to a line."""
-    return {attr.key: attr.value for attr in message.attrs if attr.key != SLOT_ATTRIBUTE}

@@ -1,9 +1,10 @@
-"""Notice when a path may have come to refer to another file, without polling."""
+"""Notice when a file is written or a path may refer to another file, without polling."""
 
 import asyncio
 import contextlib
 import os
 import select
+import struct
 import threading
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
@@ -12,6 +13,7 @@ from typing import Final
 from swarmd.system.libc import LIBC, check
 
 # See inotify(7). Removing an open file only changes its link count, which is an attribute.
+_IN_MODIFY: Final = 0x2
 _IN_ATTRIB: Final = 0x4
 _IN_MOVED_FROM: Final = 0x40
 _IN_MOVED_TO: Final = 0x80
@@ -21,6 +23,46 @@ _IN_DELETE_SELF: Final = 0x400
 _IN_MOVE_SELF: Final = 0x800
 _IN_DONT_FOLLOW: Final = 0x2000000
 _BUFFER_BYTES: Final = 4096
+_EVENT: Final = struct.Struct("i8xI")  # the watch, and the size of the name that follows
+
+
+class DirectoryWrites:
+    """Watches that share an inotify instance, because by default a user can have only 128."""
+
+    def __init__(self) -> None:
+        self._inotify = -1
+        self._callbacks: dict[int, list[Callable[[], None]]] = {}
+
+    @contextlib.contextmanager
+    def watch(self, directory: Path, on_write: Callable[[], None]) -> Iterator[None]:
+        """Call `on_write` from the event loop after a file in it is written. Raises OSError."""
+        loop = asyncio.get_running_loop()
+        if not self._callbacks:
+            self._inotify = check(LIBC.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
+            loop.add_reader(self._inotify, self._read_events)
+        try:
+            watch = check(LIBC.inotify_add_watch(self._inotify, os.fsencode(directory), _IN_MODIFY))
+            callbacks = self._callbacks.setdefault(watch, [])
+            callbacks.append(on_write)
+            try:
+                yield
+            finally:
+                callbacks.remove(on_write)
+                if not callbacks:
+                    del self._callbacks[watch]
+                    LIBC.inotify_rm_watch(self._inotify, watch)
+        finally:
+            if not self._callbacks:
+                loop.remove_reader(self._inotify)
+                os.close(self._inotify)
+
+    def _read_events(self) -> None:
+        events, offset = os.read(self._inotify, _BUFFER_BYTES), 0
+        while offset < len(events):
+            watch, name_bytes = _EVENT.unpack_from(events, offset)
+            offset += _EVENT.size + name_bytes
+            for callback in self._callbacks.get(watch, ()):
+                callback()
 
 
 @contextlib.contextmanager

@@ -9,6 +9,7 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from tests.support.objects import builders
+from tests.support.objects.log_lines import single_lines
 from tests.support.servers.docker_engine import (
     IMAGE,
     DockerEngine,
@@ -42,7 +43,7 @@ async def wait_exit_error(controller: DockerController) -> ExitError:
 
 async def wait_for_output(controller: DockerController, text: bytes) -> None:
     """Wait until the container's output contains the text."""
-    async for message in controller.logs(api.LogSubscriptionOptions(follow=True)):
+    async for message in single_lines(controller.logs(api.LogSubscriptionOptions(follow=True))):
         if text in message.data:
             return
 

@@ -6,6 +6,7 @@ import threading
 import pytest
 
 from swarmd import api
+from tests.support.objects.log_lines import single_lines
 from tests.support.servers.docker_engine import DockerEngine, container_task, read_output
 from workers.agent.executors.docker.controller import DockerController
 from workers.agent.executors.errors import ExecutorError
@@ -25,7 +26,9 @@ async def run_script(engine: DockerEngine, command: str, **fields: object) -> Do
 
 async def test_messages_have_stream_context_and_timestamp(engine: DockerEngine) -> None:
     controller = await run_script(engine, WRITES_BOTH_STREAMS)
-    messages = [message async for message in controller.logs(api.LogSubscriptionOptions())]
+    messages = [
+        message async for message in single_lines(controller.logs(api.LogSubscriptionOptions()))
+    ]
     assert [(STDOUT, b"out\n"), (STDERR, b"err\n")] == [(m.stream, m.data) for m in messages]
     assert {controller._task.id} == {m.context.task_id for m in messages}
     assert messages[0].timestamp.ToNanoseconds() < messages[1].timestamp.ToNanoseconds()
@@ -45,7 +48,9 @@ async def test_tail(engine, tail, expected) -> None:
 
 async def test_since_omits_older_lines(engine: DockerEngine) -> None:
     controller = await run_script(engine, "echo old; sleep 1; echo new")
-    messages = [message async for message in controller.logs(api.LogSubscriptionOptions())]
+    messages = [
+        message async for message in single_lines(controller.logs(api.LogSubscriptionOptions()))
+    ]
     since = api.LogSubscriptionOptions(since=messages[1].timestamp)
     assert "new\n" == await read_output(controller, since)
 
@@ -68,7 +73,7 @@ async def test_follow_waits_for_the_start(engine: DockerEngine) -> None:
 async def test_closing_a_stream_stops_its_thread(engine: DockerEngine) -> None:
     controller = await engine.start_task("sh", "-c", "echo 1; sleep 300")
     before = _reader_threads()
-    following = controller.logs(api.LogSubscriptionOptions(follow=True))
+    following = single_lines(controller.logs(api.LogSubscriptionOptions(follow=True)))
     assert b"1\n" == (await anext(following)).data
     (reader,) = set(_reader_threads()) - set(before)
     await following.aclose()
@@ -106,7 +111,9 @@ async def test_large_output_is_complete(engine: DockerEngine) -> None:
 async def test_log_attributes_are_parsed(engine: DockerEngine) -> None:
     driver = {"name": "json-file", "options": {"env": "ROLE"}}
     controller = await run_script(engine, "echo 1", env=["ROLE=a b,c"], spec={"log_driver": driver})
-    messages = [message async for message in controller.logs(api.LogSubscriptionOptions())]
+    messages = [
+        message async for message in single_lines(controller.logs(api.LogSubscriptionOptions()))
+    ]
     assert [("ROLE", "a b,c")] == [(attr.key, attr.value) for attr in messages[0].attrs]
     assert b"1\n" == messages[0].data
 

@@ -9,6 +9,7 @@ import pytest
 from swarmd import api
 from swarmd.api import tasks
 from swarmd.state.state_dir import StateDir
+from tests.support.objects.log_lines import single_lines
 from tests.support.servers.docker_engine import Dockerd, DockerEngine, docker_daemon, docker_engine
 from workers.agent.executors.docker.controller import DockerController
 from workers.agent.executors.errors import ExecutorError, TemporaryError
@@ -101,6 +102,8 @@ async def test_log_timestamps_account_for_the_time_zone(engine: DockerEngine) ->
     driver = {"log_driver": {"name": "local"}}
     controller = await engine.start_task("echo", "hello", spec=driver)
     await controller.wait()
-    (message,) = [entry async for entry in controller.logs(api.LogSubscriptionOptions())]
+    (message,) = [
+        entry async for entry in single_lines(controller.logs(api.LogSubscriptionOptions()))
+    ]
     assert b"hello\n" == message.data
     assert abs(time.time() - message.timestamp.seconds) < 60

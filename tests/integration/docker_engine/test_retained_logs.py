@@ -7,6 +7,7 @@ import pytest
 from swarmd import api
 from swarmd.common.clock import SystemClock
 from swarmd.rules.runtime import task_logs
+from tests.support.objects.log_lines import single_lines
 from tests.support.servers.docker_engine import DockerEngine, container_task, read_output
 from workers.agent.task_logs.archive import LogArchive
 from workers.agent.task_logs.merge import merge
@@ -21,7 +22,9 @@ async def test_logs_outlive_the_container(engine: DockerEngine) -> None:
     await controller.prepare()
     await controller.start()
     await controller.wait()
-    written = [message async for message in controller.logs(api.LogSubscriptionOptions())]
+    written = [
+        message async for message in single_lines(controller.logs(api.LogSubscriptionOptions()))
+    ]
     last_before = api.LogSubscriptionOptions(tail=-2)
     task_logs.set_until(last_before, written[2].timestamp)
     until = written[2].timestamp.ToNanoseconds()

@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -119,6 +120,21 @@ def test_follow_includes_new_lines_and_new_tasks(node: RealNode):
     assert ["slow.1 | begun", "slow.1 | later", "slow.2 | begun", "slow.2 | later"] == sorted(lines)
 
 
+def test_follow_neither_repeats_nor_loses_lines_if_the_agent_crashes(node: RealNode):
+    os.mkfifo(pipe := node.root / "input")
+    create(node, "echo", f"seq 10; exec cat 0<>{pipe}")
+    args = [sys.executable, "-m", "swarmd.ctl", "service", "logs", "--follow", "--raw", "echo"]
+    with subprocess.Popen(args, env=node.environment, cwd=ROOT, stdout=subprocess.PIPE) as follower:
+        try:
+            assert [*range(1, 11)] == [int(follower.stdout.readline()) for _ in range(10)]
+            os.kill(agent := node.worker_pid("agent"), signal.SIGKILL)
+            pipe.write_text("11\n")
+            assert b"11\n" == follower.stdout.readline()
+        finally:
+            follower.terminate()
+    node.wait_ready(without=agent)
+
+
 def test_command_exits_on_closed_pipe(node: RealNode):
     create(node, "endless", "while :; do echo line; done")
     args = f"{sys.executable} -m swarmd.ctl service logs -f endless | head -n 3"
@@ -196,6 +212,9 @@ def test_failed_job_is_reported_by_a_name_that_selects_its_logs(node: RealNode):
     name = re.search(r"(job\.\S+) exited with 3", result.stderr)[1]
     assert name in node.ctl("service", "ps", "job").stdout.split()
     assert (["failing"], []) == logs(node, "service", "logs", "--raw", name)
+    (line,), _ = logs(node, "logs", "job")
+    assert re.fullmatch(r"job\.[0-9a-z]{12}@\S+ \| failing", line)
+    assert ([line], []) == logs(node, "logs", line.split()[0])
 
 
 @pytest.fixture(scope="module")
@@ -231,3 +250,15 @@ def test_stack_logs_show_only_the_services_of_the_stack(node: RealNode):
 def test_unknown_service_has_a_suggestion(node: RealNode, command: str, hint: str):
     result = node.ctl(*command.split())
     assert (1, f"{hint}\n") == (result.returncode, result.stderr.partition("not found: ")[2])
+
+
+def test_explain_prefers_a_stack_to_the_ids_that_begin_with_its_name(node: RealNode):
+    flags = ("--detach", "--constraint=node.labels.none==1", "--replicas=37")
+    logs(node, "service", "create", "--name=many", *flags, "host", "true")
+    wait(lambda: len(node.ctl("service", "ps", "-q", "many").stdout.split()) == 37)
+    ((name, _),) = Counter(
+        key[0] for key in logs(node, "service", "ps", "-q", "many")[0]
+    ).most_common(1)
+    assert "is ambiguous" in node.ctl("explain", name).stderr
+    create(node, f"{name}_web", SCRIPT, f"--label=com.docker.stack.namespace={name}")
+    assert f"{name}_web" in logs(node, "explain", name)[0][0]

@@ -16,6 +16,7 @@ from swarmd.system.processes import task_marks
 from swarmd.system.processes.task_marks import Mark
 from swarmd.system.processes.task_processes import TaskProcesses
 from tests.fakes.running_node import is_alive
+from tests.support.objects.log_lines import single_lines
 from tests.support.servers.host_engine import (
     eventually,
     first_line,
@@ -167,7 +168,9 @@ async def test_command_of_su_gets_the_grace_period(engine, wrapper):
     controller = await engine.start_task("sh", "-c", wrapper.format(f"su root -c '{script}'"))
     await first_line(controller)
     await controller.shutdown()
-    lines = [line.data async for line in controller.logs(api.LogSubscriptionOptions())]
+    lines = [
+        line.data async for line in single_lines(controller.logs(api.LogSubscriptionOptions()))
+    ]
     assert lines == [b"ready\n", b"saved\n"]
 
 

@@ -14,6 +14,7 @@ from swarmd import api
 from swarmd.api import tasks, times
 from swarmd.api.task_labels import TaskLabel
 from swarmd.rules import labels
+from tests.support.objects.log_lines import single_lines
 from tests.support.servers.health_checks import next_verdict, wait_unhealthy
 from tests.support.servers.host_engine import (
     HostEngine,
@@ -36,7 +37,9 @@ async def test_restart_keeps_logs_and_port(any_engine: HostEngine) -> None:
         await controller.prepare()
         await controller.start()
         assert (await wait_exit_error(controller)).code == 3
-    ports = [int(line.data) async for line in controller.logs(api.LogSubscriptionOptions())]
+    ports = [
+        int(line.data) async for line in single_lines(controller.logs(api.LogSubscriptionOptions()))
+    ]
     assert ports == [ports[0]] * 10
 
 

@@ -12,6 +12,7 @@ from swarmd.api import times
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
 from tests.support.objects import builders
+from tests.support.objects.log_lines import single_lines
 from tests.support.servers.health_checks import next_verdict, wait_unhealthy
 from tests.support.servers.host_engine import (
     HostEngine,
@@ -286,7 +287,10 @@ async def test_health_check_has_the_same_user_and_limits(engine: HostEngine) -> 
     error = await next_verdict(controller)
     await controller.shutdown()
     output = b"".join(
-        [message.data async for message in controller.logs(api.LogSubscriptionOptions())]
+        [
+            message.data
+            async for message in single_lines(controller.logs(api.LogSubscriptionOptions()))
+        ]
     )
     assert ["65534", "77", "NoNewPrivs:\t1"] == output.decode().splitlines()[:3]
     assert "0" != output.decode().splitlines()[3]
@@ -348,7 +352,7 @@ async def test_log_stream_filter(engine: HostEngine) -> None:
     controller = await engine.start_task("sh", "-c", "echo out; echo err >&2")
     await controller.wait()
     err = api.LogSubscriptionOptions(streams=[api.LogStream.LOG_STREAM_STDERR])
-    messages = [message async for message in controller.logs(err)]
+    messages = [message async for message in single_lines(controller.logs(err))]
     assert [b"err\n"] == [message.data for message in messages]
     assert [controller._task.id] == [message.context.task_id for message in messages]
 
@@ -356,7 +360,7 @@ async def test_log_stream_filter(engine: HostEngine) -> None:
 async def test_follow_continues_until_exit(engine: HostEngine) -> None:
     controller = await engine.start_task("sh", "-c", "echo a; sleep 0.5; echo b; printf c")
     options = api.LogSubscriptionOptions(follow=True)
-    assert [b"a\n", b"b\n", b"c"] == [m.data async for m in controller.logs(options)]
+    assert [b"a\n", b"b\n", b"c"] == [m.data async for m in single_lines(controller.logs(options))]
 
 
 async def test_logs_are_read_across_rotated_files(engine: HostEngine) -> None:
@@ -368,7 +372,7 @@ async def test_logs_are_read_across_rotated_files(engine: HostEngine) -> None:
     files = [file for file in files if file.suffix != ".times"]
     assert 1 < len(files) <= 3
     tail = api.LogSubscriptionOptions(tail=-3)
-    assert [b"2999\n", b"3000\n"] == [m.data async for m in controller.logs(tail)]
+    assert [b"2999\n", b"3000\n"] == [m.data async for m in single_lines(controller.logs(tail))]
 
 
 async def test_log_driver_none_writes_no_files(engine: HostEngine) -> None:

@@ -9,6 +9,7 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from tests.fakes.running_node import is_alive
+from tests.support.objects.log_lines import single_lines
 from tests.support.servers.host_engine import HostEngine, eventually, first_line, wait_exit_error
 from workers.agent.executors.supervisor.controller import SupervisorController
 
@@ -94,7 +95,10 @@ while True:
 
 
 async def read_log(controller: SupervisorController) -> list[bytes]:
-    return [message.data async for message in controller.logs(api.LogSubscriptionOptions())]
+    return [
+        message.data
+        async for message in single_lines(controller.logs(api.LogSubscriptionOptions()))
+    ]
 
 
 async def test_prefork_workers_finish_their_jobs(engine: HostEngine, tmp_path: Path) -> None:

@@ -22,6 +22,7 @@ from swarmd.common.clock import SystemClock
 from swarmd.state.state_dir import StateDir
 from tests.fakes.running_node import is_alive
 from tests.support.objects import builders
+from tests.support.objects.log_lines import single_lines
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import ExitError
 from workers.agent.executors.supervisor.controller import SupervisorController
@@ -97,7 +98,8 @@ async def task_pid(controller: SupervisorController) -> int:
 
 async def first_line(controller: SupervisorController) -> bytes:
     """Return the first line of a task's output."""
-    async with contextlib.aclosing(controller.logs(api.LogSubscriptionOptions(follow=True))) as log:
+    blocks = controller.logs(api.LogSubscriptionOptions(follow=True))
+    async with contextlib.aclosing(single_lines(blocks)) as log:
         async for message in log:
             return message.data
     raise AssertionError("the task produced no output")

@@ -113,7 +113,7 @@ class Controller(Protocol):
         """Return the PID and exit code, or an empty status if the task was not created yet."""
 
     def logs(self, options: api.LogSubscriptionOptions) -> AsyncIterator[api.LogMessage]:
-        """Stream the task's output, filtered by `options`."""
+        """Stream the task's output in blocks, filtered by `options`."""
 
 
 @runtime_checkable

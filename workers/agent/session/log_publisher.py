@@ -5,7 +5,7 @@ own stream, so a slow subscriber applies backpressure only to its own reads.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
 from random import Random
@@ -18,11 +18,12 @@ from swarmd.api import times
 from swarmd.api.protos.logbroker_pb2_grpc import LogBrokerStub
 from swarmd.common.backoff import Backoff
 from swarmd.common.clock import Clock
-from swarmd.common.concurrency import first_of, run_in_task, wait_any
+from swarmd.common.concurrency import Changes, first_of, run_in_task, wait_any
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError, UnavailableError, UnimplementedError
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rules.lifecycle import one_off
+from swarmd.rules.runtime import log_blocks
 from workers.agent.executors.errors import GoneError, RejectedError
 from workers.agent.session.session import first_error
 from workers.agent.task_logs.merge import Messages, Source, merge
@@ -37,8 +38,7 @@ FINISH_SECONDS: Final = 1.0
 _PUBLISH: Final = "/docker.swarmkit.v1.LogBroker/PublishLogs"
 _MIN_RETRY_SECONDS: Final = 0.1
 _MAX_RETRY_SECONDS: Final = 8.0
-_MAX_QUEUED_MESSAGES: Final = 256
-_BATCH_BYTES: Final = 64 << 10
+_BATCH_BYTES: Final = 512 << 10
 
 
 class Tasks(Protocol):
@@ -181,17 +181,21 @@ class _Publication:
         self._task_ids = frozenset(message.selector.task_ids)
         self._service_ids = frozenset(message.selector.service_ids)
         self._node_ids = frozenset(message.selector.node_ids)
-        self._queue: asyncio.Queue[api.LogMessage] = asyncio.Queue(_MAX_QUEUED_MESSAGES)
+        self._sends_blocks = log_blocks.are_accepted(message.options)
+        self._batch = api.PublishLogsMessage(subscription_id=self._id)
+        self._batch_bytes = 0
+        self._is_collected = False
+        self._changes = Changes()
 
     async def run(self) -> None:
         """Publish all output, indefinitely with `follow`. Raise SwarmError on failure."""
         call = self._publish()
         try:
             async with asyncio.TaskGroup() as group:
-                sender = group.create_task(self._send(call))
+                group.create_task(self._send(call))
                 await self._collect(call)
-                await self._queue.join()
-                sender.cancel()
+                self._is_collected = True
+                self._changes.notify()
             await call.write(api.PublishLogsMessage(subscription_id=self._id, close=True))
             await call.done_writing()
             with suppress(aio.AioRpcError):  # Everything was sent, so the status is irrelevant.
@@ -219,7 +223,9 @@ class _Publication:
         sources = await self._retained.sources(entries, self._options) if self._retained else []
         if not self._options.follow:
             sources += [Source(0.0, partial(self._read_task, task)) for task in tasks.values()]
-        await self._copy(merge(sources))
+        await self._copy(
+            merge(Source(source.start, partial(self._open, source.open)) for source in sources)
+        )
         if self._options.follow:
             await self._follow(list(tasks.values()))
 
@@ -230,7 +236,7 @@ class _Publication:
                 for task in (*tasks, *self._tasks.known()):
                     if task.id not in seen and self._matches(task):
                         seen.add(task.id)
-                        group.create_task(self._copy(self._read_task(task)))
+                        group.create_task(self._copy(self._open(partial(self._read_task, task))))
                 tasks = ()
                 await self._tasks.wait_assigned()
 
@@ -253,21 +259,30 @@ class _Publication:
                 async for message in retained:
                     yield message
 
+    async def _open(self, read: Callable[[], Messages]) -> Messages:
+        """Yield a task's blocks, or its single lines if the subscriber does not accept blocks."""
+        async with aclosing(read()) as blocks:
+            async for block in blocks:
+                for message in [block] if self._sends_blocks else log_blocks.split(block):
+                    yield message
+
     async def _copy(self, messages: Messages) -> None:
         async with aclosing(messages):
             async for message in messages:
-                await self._queue.put(message)
+                await self._changes.wait_until(lambda: self._batch_bytes < _BATCH_BYTES)
+                if not self._batch.messages:
+                    self._changes.notify()
+                self._batch.messages.append(message)
+                self._batch_bytes += message.ByteSize()
 
     async def _send(self, call: Any) -> None:
         while True:
-            batch = [await self._queue.get()]
-            size = batch[0].ByteSize()
-            while not self._queue.empty() and size < _BATCH_BYTES:
-                batch.append(self._queue.get_nowait())
-                size += batch[-1].ByteSize()
-            await call.write(api.PublishLogsMessage(subscription_id=self._id, messages=batch))
-            for _ in batch:
-                self._queue.task_done()
+            await self._changes.wait_until(lambda: self._batch.messages or self._is_collected)
+            if not (batch := self._batch).messages:
+                return
+            self._batch, self._batch_bytes = api.PublishLogsMessage(subscription_id=self._id), 0
+            self._changes.notify()
+            await call.write(batch)
 
     def _matches(self, task: api.Task) -> bool:
         return (

@@ -11,6 +11,7 @@ import shutil
 from collections.abc import Callable, Iterable
 from copy import deepcopy
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import BinaryIO, Final, Self
 
@@ -22,7 +23,7 @@ from swarmd.common.concurrency import time_limit
 from swarmd.common.logs import fields, get_logger
 from swarmd.errors import SwarmError
 from swarmd.rules.lifecycle import one_off
-from swarmd.rules.runtime import task_logs
+from swarmd.rules.runtime import log_blocks, task_logs
 from swarmd.rules.scheduling.engines import EngineKind, engine_of
 from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.state.task_dirs import on_disk
@@ -243,9 +244,9 @@ async def _copy_logs(controller: Controller, directory: Path, max_bytes: int) ->
 
     def write(messages: list[api.LogMessage]) -> None:
         with writers[log_files.STDOUT] as stdout, writers[log_files.STDERR] as stderr:
-            for message in messages:
-                writer = stderr if message.stream == api.LogStream.LOG_STREAM_STDERR else stdout
-                writer.write(message.data, times.seconds(message.timestamp))
+            for nanos, stream, data, _ in chain.from_iterable(map(log_blocks.unpack, messages)):
+                writer = stderr if stream == api.LogStream.LOG_STREAM_STDERR else stdout
+                writer.write(data, nanos / times.NANOS)
 
     batch: list[api.LogMessage] = []
     size = 0

@@ -13,7 +13,7 @@ from swarmd import api
 from swarmd.api import times
 
 MAX_OPEN_SOURCES: Final = 128
-_MAX_BUFFERED_BYTES: Final = 16 << 20
+_MAX_BUFFERED_BYTES: Final = 24 << 20
 _PREFETCH_BYTES: Final = 32 << 10
 _CONCURRENT_OPENS: Final = 16
 

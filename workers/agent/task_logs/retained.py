@@ -2,14 +2,13 @@
 
 import asyncio
 from collections.abc import Sequence
-from contextlib import aclosing
 from functools import partial
 from typing import Final
 
 from swarmd import api
-from swarmd.api import times
 from swarmd.common.clock import Clock
 from swarmd.rules.runtime import task_logs
+from swarmd.rules.runtime.log_blocks import Origin
 from workers.agent.executors.supervisor import output
 from workers.agent.task_logs.archive import LogArchive
 from workers.agent.task_logs.merge import Messages, Source
@@ -50,24 +49,14 @@ class RetainedLogs:
             for entry, tail in tails
         ]
 
-    async def read(self, entry: Entry, options: api.LogSubscriptionOptions, tail: int) -> Messages:
+    def read(self, entry: Entry, options: api.LogSubscriptionOptions, tail: int) -> Messages:
         """Yield the lines of one removed task."""
         own = api.LogSubscriptionOptions()
         own.CopyFrom(options)
         own.tail, own.follow = tail, False
-        context = api.LogContext(
-            service_id=entry.service_id, node_id=self.node_id, task_id=entry.task_id
-        )
-        attributes = [api.LogAttr(key=task_logs.SLOT_ATTRIBUTE, value=str(entry.slot))]
-        async with aclosing(output.read(self.archive.path(entry), own, self._clock)) as lines:
-            async for line in lines:
-                yield api.LogMessage(
-                    context=context,
-                    timestamp=times.timestamp(line.time),
-                    stream=line.stream,
-                    data=line.data,
-                    attrs=attributes,
-                )
+        slot = task_logs.SLOT_ATTRIBUTE, str(entry.slot)
+        origin = Origin(entry.service_id, self.node_id, entry.task_id, (slot,))
+        return output.read(self.archive.path(entry), origin, own, self._clock)
 
     def _split_tail(
         self, entries: Sequence[Entry], options: api.LogSubscriptionOptions

@@ -174,7 +174,7 @@ class DeploymentRunner(MonotonicLoop):
     async def _add_output(self, failure: Deployment.Failure) -> None:
         if not failure.task_id or self._subscribe_logs is None:
             return
-        lines = await read_tail(self._subscribe_logs, [failure.task_id], _LOG_TIMEOUT_SECONDS)
+        lines = await read_tail(self._subscribe_logs, failure.task_id, _LOG_TIMEOUT_SECONDS)
         failure.output[:] = [line.text for line in lines]
 
 

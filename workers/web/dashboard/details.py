@@ -25,7 +25,8 @@ from swarmd.api.protos.programs_pb2 import ListEventsRequest
 from swarmd.api.protos.programs_pb2_grpc import ProgramsStub
 from swarmd.rules.display import journal
 from swarmd.rules.replicas import failures
-from swarmd.rules.runtime import task_logs
+from swarmd.rules.runtime import log_blocks
+from swarmd.rules.runtime.log_blocks import Origin
 from workers.web.cluster import Cluster
 from workers.web.dashboard.views import View
 
@@ -190,19 +191,23 @@ async def stream_logs(cluster: Cluster, service_id: str) -> AsyncGenerator[bytes
     }
     tail = max(_MIN_TAIL_LINES, _BACKLOG_LINES // max(1, len(replicas)))
     options = api.LogSubscriptionOptions(follow=True, tail=-1 - tail)
+    log_blocks.accept(options)
     selector = api.LogSelector(service_ids=[service_id])
     stream: Any = cluster.logs.SubscribeLogs(
         api.SubscribeLogsRequest(selector=selector, options=options)
     )
     try:
         async for reply in stream:
-            lines = []
-            for message in reply.messages:
-                if message.context.task_id not in replicas:
+            lines: list[bytes] = []
+            for passage in itertools.chain.from_iterable(map(log_blocks.unpack, reply.messages)):
+                task_id = passage.origin.task_id
+                if task_id not in replicas:
                     if len(replicas) > _MAX_CACHED_REPLICAS:
                         replicas.clear()
-                    replicas[message.context.task_id] = await _find_replica(cluster, message)
-                lines.append(_log_line(message, replicas[message.context.task_id]))
+                    replicas[task_id] = await _find_replica(cluster, passage.origin)
+                lines += (
+                    _log_line(line, passage.nanos, replicas[task_id]) for line in passage.lines()
+                )
             if lines:
                 yield b"".join(lines)
     finally:
@@ -213,15 +218,15 @@ def _replica(task: api.Task) -> str:
     return str(task.slot or task.node_id[:8])
 
 
-async def _find_replica(cluster: Cluster, message: api.LogMessage) -> str:
-    if (slot := task_logs.removed_slot(message)) is not None:
-        return str(slot or message.context.node_id[:8])
-    task = await cluster.get("task", message.context.task_id)
-    return _replica(task) if task else message.context.task_id[:8]
+async def _find_replica(cluster: Cluster, origin: Origin) -> str:
+    if (slot := origin.removed_slot) is not None:
+        return str(slot or origin.node_id[:8])
+    task = await cluster.get("task", origin.task_id)
+    return _replica(task) if task else origin.task_id[:8]
 
 
-def _log_line(message: api.LogMessage, replica: str) -> bytes:
-    text = message.data[:_MAX_LINE_BYTES].decode(errors="replace").rstrip("\n")
-    text += "…" if len(message.data) > _MAX_LINE_BYTES else ""
-    line = {"at": times.seconds(message.timestamp), "task": replica, "text": text}
+def _log_line(data: bytes, nanos: int, replica: str) -> bytes:
+    text = data[:_MAX_LINE_BYTES].decode(errors="replace").rstrip("\n")
+    text += "…" if len(data) > _MAX_LINE_BYTES else ""
+    line = {"at": nanos / times.NANOS, "task": replica, "text": text}
     return json.dumps(line).encode() + b"\n"

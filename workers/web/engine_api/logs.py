@@ -13,6 +13,7 @@ from grpc import StatusCode, aio
 
 from swarmd import api
 from swarmd.rules.runtime import task_logs as log_api
+from swarmd.rules.runtime.log_blocks import Origin
 from workers.web.cluster import Cluster
 from workers.web.engine_api import queries, removed_tasks
 from workers.web.engine_api.timestamps import NANO, parse_nanoseconds
@@ -52,7 +53,7 @@ def _format_timestamp(stamp: Timestamp) -> str:
 
 def _format_details(message: api.LogMessage) -> str:
     context, prefix = message.context, "com.docker.swarm"
-    details = log_api.details(message) | {
+    details = Origin.of(message).details | {
         f"{prefix}.node.id": context.node_id,
         f"{prefix}.service.id": context.service_id,
         f"{prefix}.task.id": context.task_id,

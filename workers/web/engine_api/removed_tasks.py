@@ -8,7 +8,7 @@ from collections import OrderedDict
 from typing import Final
 
 from swarmd import api
-from swarmd.rules.runtime import task_logs
+from swarmd.rules.runtime.log_blocks import Origin
 
 _MAX_TASKS: Final = 50_000
 _recent: Final[OrderedDict[tuple[str, str], tuple[str, str, int]]] = OrderedDict()
@@ -16,7 +16,7 @@ _recent: Final[OrderedDict[tuple[str, str], tuple[str, str, int]]] = OrderedDict
 
 def remember(user: str, message: api.LogMessage) -> None:
     """Record the task of a log line if it has been removed."""
-    slot, context = task_logs.removed_slot(message), message.context
+    slot, context = Origin.of(message).removed_slot, message.context
     if slot is None:
         return
     _recent[user, context.task_id] = context.service_id, context.node_id, slot

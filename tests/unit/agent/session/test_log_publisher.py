@@ -15,6 +15,7 @@ from swarmd.api.protos.logbroker_pb2_grpc import (
     add_LogBrokerServicer_to_server,
 )
 from swarmd.errors import UnavailableError
+from swarmd.rules.runtime import log_blocks
 from tests.fakes.clock import FakeClock
 from tests.support.objects import builders
 from workers.agent.session.log_publisher import FINISH_SECONDS, LogPublisher
@@ -298,3 +299,17 @@ async def test_cancellation_is_not_lost_during_a_disconnect(broker, tasks, clock
         publisher.cancel()
         await with_timeout(asyncio.wait([publisher]))
     assert publisher.cancelled()
+
+
+@pytest.mark.usefixtures("running")
+@pytest.mark.parametrize("accepts", [False, True])
+async def test_blocks_are_split_unless_the_subscriber_accepts_them(broker, tasks, accepts: bool):
+    tasks.add("a")
+    tasks.more["a"].put_nowait(b"1\n2\n")
+    options = api.LogSubscriptionOptions(follow=True)
+    if accepts:
+        log_blocks.accept(options)
+    selector = api.LogSelector(task_ids=["a"])
+    broker.to_send.put_nowait(api.SubscriptionMessage(id="s", selector=selector, options=options))
+    expected = [b"first\n", b"1\n2\n"] if accepts else [b"first\n", b"1\n", b"2\n"]
+    assert {("a", data) for data in expected} == await broker.lines(len(expected))

@@ -13,8 +13,10 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from swarmd.rules.runtime import task_logs
+from swarmd.rules.runtime.log_blocks import Origin
 from tests.fakes.clock import START, FakeClock
 from tests.support.objects import builders
+from tests.support.objects.log_lines import single_lines
 from workers.agent.executors.errors import GoneError
 from workers.agent.executors.supervisor import output
 from workers.agent.task_logs import archive_files, retention
@@ -78,7 +80,7 @@ class Node:
         entries = self.archive.select(api.LogSelector(service_ids=[service]), "n1")
         reader = RetainedLogs(self.archive, "n1", self.clock)
         sources = await reader.sources(entries, api.LogSubscriptionOptions(**options))
-        return [message async for message in merge(sources)]
+        return [message async for message in single_lines(merge(sources))]
 
     async def lines(self, service: str = "web", **options) -> list[str]:
         return [entry.data.decode().strip() for entry in await self.messages(service, **options)]
@@ -106,7 +108,7 @@ async def test_logs_are_renamed_and_other_files_deleted(node: Node):
     assert {"stdout.log", "stdout.log.times"} == {path.name for path in archived.iterdir()}
     assert inode == (archived / "stdout.log").stat().st_ino
     (message,) = await node.messages()
-    assert (task.id, 7) == (message.context.task_id, task_logs.removed_slot(message))
+    assert (task.id, 7) == (message.context.task_id, Origin.of(message).removed_slot)
 
 
 async def test_silent_task_leaves_nothing(node: Node):
@@ -219,7 +221,7 @@ async def test_tail_treats_the_removed_tasks_of_a_slot_as_one(node: Node):
 async def test_read_continues_while_the_task_is_archived(node: Node):
     task = node.task()
     directory = node.write(task, *"abcde", file_bytes=1)
-    lines = output.read(directory, api.LogSubscriptionOptions(), node.clock)
+    lines = output.read(directory, Origin(), api.LogSubscriptionOptions(), node.clock)
     async with contextlib.aclosing(lines):
         first = await anext(lines)
         await node.archive.retain(task, None, directory)

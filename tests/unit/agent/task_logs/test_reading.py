@@ -10,7 +10,9 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from swarmd.rules.runtime import task_logs
+from swarmd.rules.runtime.log_blocks import Origin
 from tests.fakes.clock import FakeClock
+from tests.support.objects.log_lines import single_lines
 from workers.agent.executors.supervisor import log_files, output
 from workers.agent.task_logs import merge
 from workers.agent.task_logs.archive import LogWriter
@@ -39,7 +41,8 @@ async def test_range_and_tail_match_a_scan(tmp_path: Path, seed: int, monkeypatc
         expected = [line for line in lines if since <= line[0] <= until]
         expected = expected if count is None else expected[max(0, len(expected) - count) :]
         found = [
-            (line.time, line.data) async for line in output.read(tmp_path, options, FakeClock())
+            (line.timestamp.seconds, line.data)
+            async for line in single_lines(output.read(tmp_path, Origin(), options, FakeClock()))
         ]
         assert expected == found
 
@@ -48,19 +51,9 @@ async def test_tail_reads_only_the_end(tmp_path: Path):
     with (tmp_path / "stdout.log").open("wb") as file:
         file.seek(1 << 36)  # A hole that is too large to scan.
         file.write(b"\nlast\n")
-    lines = output.read(tmp_path, api.LogSubscriptionOptions(tail=-2), FakeClock())
+    lines = output.read(tmp_path, Origin(), api.LogSubscriptionOptions(tail=-2), FakeClock())
     assert [b"last\n"] == [line.data async for line in lines]
     (tmp_path / "stdout.log").unlink()
-
-
-def test_follow_continues_after_truncation(tmp_path: Path):
-    log = tmp_path / "stdout.log"
-    log.write_text("before\n")
-    reader = output._TaskReader(tmp_path, api.LogSubscriptionOptions(follow=True))
-    assert [b"before\n"] == [line.data for line in reader.next_lines(is_final=False)[0]]
-    log.write_text("new\n")
-    assert [b"new\n"] == [line.data for line in reader.next_lines(is_final=False)[0]]
-    reader.close()
 
 
 class Sources:

@@ -10,6 +10,7 @@ from swarmd import api
 from swarmd.ctl.logs.printers import TextPrinter
 from swarmd.ctl.logs.streaming import subscription_options
 from swarmd.rules.runtime import task_logs
+from tests.support.objects.log_lines import ERR, passage
 
 FLAGS = {"follow": False, "tail": "all", "since": None, "until": None, "streams": ()}
 NOW = 1_700_000_000.0
@@ -97,29 +98,30 @@ def test_until_before_since_is_rejected():
 class TaskIdPrefixes:
     """A prefix formatter that uses only the task ID."""
 
-    async def format(self, message: api.LogMessage) -> bytes:
-        return message.context.task_id.encode() + b": "
+    async def prepare(self, origins) -> None:
+        pass
+
+    def format(self, origin, nanos) -> bytes:
+        return origin.task_id.encode() + b": "
 
 
 async def test_partial_lines_are_prefixed_once_and_not_interleaved(capfdbinary):
     printer = TextPrinter(TaskIdPrefixes())
-    for task, text in (("a", b"be"), ("a", b"gun\n"), ("a", b"cut"), ("b", b"x\n"), ("a", b"end")):
-        await printer.show(api.LogMessage(context=api.LogContext(task_id=task), data=text))
+    parts = (("a", b"be"), ("a", b"gun\n\ncut"), ("b", b"x\ny\n"), ("a", b"end"))
+    await printer.show([passage(task, 0, text) for task, text in parts])
     printer.close()
-    assert b"a: begun\na: cut\nb: x\na: end\n" == capfdbinary.readouterr().out
+    assert b"a: begun\na: \na: cut\nb: x\nb: y\na: end\n" == capfdbinary.readouterr().out
 
 
 async def test_partial_line_ends_before_another_task_writes_to_the_other_stream(capfdbinary):
-    printer, stderr = TextPrinter(TaskIdPrefixes()), api.LogStream.LOG_STREAM_STDERR
-    await printer.show(api.LogMessage(context={"task_id": "a"}, data=b"crash", stream=stderr))
-    await printer.show(api.LogMessage(context={"task_id": "b"}, data=b"started\n"))
+    printer = TextPrinter(TaskIdPrefixes())
+    await printer.show([passage("a", 0, b"crash", ERR), passage("b", 0, b"started\n")])
     printer.flush()
     assert (b"b: started\n", b"a: crash\n") == capfdbinary.readouterr()
 
 
 async def test_merged_streams_of_a_task_do_not_share_a_line(capfdbinary):
-    printer, stderr = TextPrinter(TaskIdPrefixes(), merges=True), api.LogStream.LOG_STREAM_STDERR
-    await printer.show(api.LogMessage(context={"task_id": "a"}, data=b"working"))
-    await printer.show(api.LogMessage(context={"task_id": "a"}, data=b"crash\n", stream=stderr))
+    printer = TextPrinter(TaskIdPrefixes(), merges=True)
+    await printer.show([passage("a", 0, b"working"), passage("a", 0, b"crash\n", ERR)])
     printer.flush()
     assert capfdbinary.readouterr() == (b"a: working\na: crash\n", b"")

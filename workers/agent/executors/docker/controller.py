@@ -17,6 +17,7 @@ from swarmd.common.clock import Clock
 from swarmd.common.concurrency import Watched, first_of, time_limit
 from swarmd.common.logs import fields, get_logger
 from swarmd.rules import defaults
+from swarmd.rules.runtime.log_blocks import Origin
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import Dependencies
@@ -243,14 +244,11 @@ class DockerController:
         """Stream the container's output. With `follow`, wait for it to start first."""
         if options.follow:
             await self._wait_started()
-        context = api.LogContext(
-            service_id=self._task.service_id, node_id=self._task.node_id, task_id=self._task.id
-        )
+        origin = Origin(self._task.service_id, self._task.node_id, self._task.id)
         tty = (await self._state()).tty
-        messages = output.read(self._engine, self._name, options, tty=tty)
+        messages = output.read(self._engine, self._name, origin, options, tty=tty)
         async with aclosing(messages):
             async for message in messages:
-                message.context.CopyFrom(context)
                 yield message
 
     async def _across_outages(

@@ -1,4 +1,4 @@
-"""Read a container's output as log messages.
+"""Read a container's output in blocks.
 
 Each frame from the engine has a stream byte, three padding bytes, a length and the payload. A frame
 on the system error stream aborts the response, usually because the log is corrupt. A container with
@@ -8,16 +8,21 @@ a TTY has a single stream without frames.
 import struct
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
+from itertools import groupby
+from operator import attrgetter
 from typing import Any, Final
 from urllib.parse import unquote_plus
 
 from swarmd import api
-from swarmd.rules.runtime import task_logs
+from swarmd.api import times
+from swarmd.rules.runtime import log_blocks, task_logs
+from swarmd.rules.runtime.log_blocks import Origin, Passage
 from workers.agent.executors.docker import timestamps
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.errors import ExecutorError
 
 _HEADER: Final = struct.Struct(">BxxxL")
+_BLOCK_BYTES: Final = 64 << 10
 _UNKNOWN: Final = api.LogStream.LOG_STREAM_UNKNOWN
 _SYSTEM_ERROR_STREAM: Final = 3
 _STREAMS: Final = {1: api.LogStream.LOG_STREAM_STDOUT, 2: api.LogStream.LOG_STREAM_STDERR}
@@ -70,9 +75,9 @@ class LineDecoder:
 
 
 async def read(
-    engine: Engine, name: str, options: api.LogSubscriptionOptions, *, tty: bool
+    engine: Engine, name: str, origin: Origin, options: api.LogSubscriptionOptions, *, tty: bool
 ) -> AsyncGenerator[api.LogMessage, None]:
-    """Yield the log messages selected by `options`. Raise ExecutorError on failure."""
+    """Yield the lines selected by `options`. Raise ExecutorError on failure."""
     decoder = LineDecoder() if tty else FrameDecoder()
     path, params, to_skip = f"/containers/{name}/logs", parameters(options), max(0, options.tail)
     if options.tail < 0 and "until" in params:
@@ -81,14 +86,14 @@ async def read(
         counted = _read_frames(engine, path, params | {"follow": 0}, type(decoder)())
         to_skip = options.tail + 1
         async with aclosing(counted):
-            async for _ in counted:
-                to_skip += 1
-    async with aclosing(_read_frames(engine, path, params, decoder)) as frames:
-        async for stream, text in frames:
-            if to_skip > 0:
-                to_skip -= 1
-            else:
-                yield parse_message(stream, text)
+            async for frames in counted:
+                to_skip += len(frames)
+    async with aclosing(_read_frames(engine, path, params, decoder)) as batches:
+        async for frames in batches:
+            passages = [parse_entry(*frame, origin) for frame in frames[max(0, to_skip) :]]
+            to_skip -= len(frames)
+            for _, group in groupby(passages, attrgetter("origin")):
+                yield log_blocks.pack(list(group))
 
 
 async def _read_frames(
@@ -96,13 +101,18 @@ async def _read_frames(
     path: str,
     params: dict[str, Any],
     decoder: FrameDecoder | LineDecoder,
-) -> AsyncGenerator[Frame, None]:
+) -> AsyncGenerator[list[Frame], None]:
     async with aclosing(engine.stream("GET", path, params, None)) as body:
         async for chunk in body:
-            for frame in decoder.feed(chunk):
-                yield frame
-    for frame in decoder.flush():
-        yield frame
+            for start in range(0, len(chunk), _BLOCK_BYTES):
+                frames: list[Frame] = []
+                try:
+                    frames += decoder.feed(chunk[start : start + _BLOCK_BYTES])
+                except ExecutorError:
+                    yield frames  # those before the error
+                    raise
+                yield frames
+    yield list(decoder.flush())
 
 
 def parameters(options: api.LogSubscriptionOptions) -> dict[str, Any]:
@@ -123,7 +133,7 @@ def parameters(options: api.LogSubscriptionOptions) -> dict[str, Any]:
     return params
 
 
-def parse_message(stream: api.LogStream.ValueType, text: bytes) -> api.LogMessage:
+def parse_entry(stream: api.LogStream.ValueType, text: bytes, origin: Origin) -> Passage:
     """Parse a log entry in the format `<timestamp> <details> <line>`.
 
     An entry without a timestamp comes from the engine itself and is returned unchanged.
@@ -131,12 +141,13 @@ def parse_message(stream: api.LogStream.ValueType, text: bytes) -> api.LogMessag
     prefix, _, rest = text.partition(b" ")
     timestamp = timestamps.parse(prefix.decode(errors="replace"))
     if timestamp is None:
-        return api.LogMessage(stream=stream, data=text)
+        return Passage(0, stream, text, origin)
     details, _, line = rest.partition(b" ")
-    message = api.LogMessage(stream=stream, data=line)
-    message.timestamp.seconds, message.timestamp.nanos = timestamp
-    for detail in details.decode(errors="replace").split(","):
-        key, equals, value = detail.partition("=")
-        if equals:
-            message.attrs.add(key=unquote_plus(key), value=unquote_plus(value))
-    return message
+    if details:
+        pairs = (detail.partition("=") for detail in details.decode(errors="replace").split(","))
+        attributes = (
+            (unquote_plus(key), unquote_plus(value)) for key, sign, value in pairs if sign
+        )
+        origin = origin._replace(attributes=tuple(attributes))
+    seconds, nanos = timestamp
+    return Passage(max(0, seconds) * times.NANOS + nanos, stream, line, origin)

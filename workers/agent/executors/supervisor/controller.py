@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import conditions, tasks, times
+from swarmd.api import conditions, tasks
 from swarmd.api.conditions import StopReason, TaskCondition
 from swarmd.api.protos.exec_pb2 import ExecRequest
 from swarmd.api.task_labels import TaskLabel
@@ -19,6 +19,7 @@ from swarmd.common.concurrency import background, time_limit
 from swarmd.rules import defaults
 from swarmd.rules.lifecycle import node_loss, one_off, reloads
 from swarmd.rules.replicas import traits
+from swarmd.rules.runtime.log_blocks import Origin
 from swarmd.rules.settings import options
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.executors import health
@@ -222,18 +223,10 @@ class SupervisorController:
     async def port_status(self) -> api.PortStatus | None:
         return self._network.port_status()
 
-    async def logs(self, options: api.LogSubscriptionOptions) -> AsyncIterator[api.LogMessage]:
+    def logs(self, options: api.LogSubscriptionOptions) -> AsyncIterator[api.LogMessage]:
         task = self._task
-        context = api.LogContext(
-            service_id=one_off.service_id(task), node_id=task.node_id, task_id=task.id
-        )
-        async for line in output.read(self._directory, options, self._clock, self._has_exited):
-            yield api.LogMessage(
-                context=context,
-                timestamp=times.timestamp(line.time),
-                stream=line.stream,
-                data=line.data,
-            )
+        origin = Origin(one_off.service_id(task), task.node_id, task.id)
+        return output.read(self._directory, origin, options, self._clock, self._has_exited)
 
     async def _prepare(self) -> None:
         if not await self._link.status(self._task.id):

@@ -25,6 +25,7 @@ class IndexWriter:
         self._file = -1
         self.size = 0
         self._last = 0.0
+        self._offset = 0  # of the last entry
 
     def record(self, offset: int, now: float) -> None:
         """Record the time of the data at `offset`."""
@@ -36,14 +37,15 @@ class IndexWriter:
                 self._file = os.open(path(self._log), flags, 0o644)
                 self.size = os.fstat(self._file).st_size
             self.size += os.write(self._file, pack(offset, now))
-            self._last = now
+            self._last, self._offset = now, offset
 
-    def restart(self) -> None:
-        """Start a new index after the log was rotated or truncated."""
-        self.close()
-        with contextlib.suppress(OSError):
-            os.unlink(path(self._log))  # noqa: PTH108
-        self.size, self._last = 0, 0.0
+    def check_log_size(self, size: int) -> None:
+        """Empty the index if its log is new or was truncated. Readers may have it open."""
+        if not size or size < self._offset:
+            self.close()
+            with contextlib.suppress(OSError):
+                os.truncate(path(self._log), 0)
+            self.size, self._last, self._offset = 0, 0.0, 0
 
     def close(self) -> None:
         if self._file >= 0:
@@ -68,8 +70,6 @@ class IndexReader:
         self._name = path(log)
         self._directory = directory
         self._file: BinaryIO | None = None
-        self._next: tuple[int, float] | None = None
-        self._time = 0.0
         self.refresh()
 
     def refresh(self) -> None:
@@ -84,40 +84,25 @@ class IndexReader:
         return os.fstat(self._file.fileno()).st_size // _ENTRY.size if self._file else 0
 
     def __getitem__(self, number: int) -> tuple[int, float]:
-        """Return the offset and time of an entry, without moving the read position."""
+        """Return the offset and time of an entry."""
         assert self._file is not None
-        offset, time = _ENTRY.unpack(
-            os.pread(self._file.fileno(), _ENTRY.size, number * _ENTRY.size)
-        )
+        data = os.pread(self._file.fileno(), _ENTRY.size, number * _ENTRY.size)
+        offset, time = _ENTRY.unpack(data.ljust(_ENTRY.size, b"\0"))  # It may have been emptied.
         return offset, time
 
-    def seek(self, offset: int) -> None:
-        """Skip the entries that `time_at` does not need for this and later offsets."""
-        if self._file:
-            number = bisect.bisect_right(self, offset, key=itemgetter(0))
-            self._file.seek(max(0, number - 1) * _ENTRY.size)
-            self._next = None
-
-    def time_at(self, offset: int) -> float:
-        """Return the time of the data at `offset`, or 0 if unknown. Offsets must not decrease."""
-        while (entry := self._peek()) and entry[0] <= offset:
-            self._time = entry[1]
-            self._next = None
-        return self._time
+    def entries(self, start: int, end: int) -> list[tuple[int, float]]:
+        """Return the entries that apply to the data between two offsets."""
+        if self._file is None:
+            return []
+        first = max(0, bisect.bisect_right(self, start, key=itemgetter(0)) - 1)
+        last = bisect.bisect_left(self, end, lo=first, key=itemgetter(0))
+        data = os.pread(self._file.fileno(), (last - first) * _ENTRY.size, first * _ENTRY.size)
+        return list(_ENTRY.iter_unpack(data))
 
     def close(self) -> None:
         if self._file:
             self._file.close()
             self._file = None
-
-    def _peek(self) -> tuple[int, float] | None:
-        if self._next is None and self._file is not None:
-            data = self._file.read(_ENTRY.size)
-            if len(data) == _ENTRY.size:
-                self._next = _ENTRY.unpack(data)
-            elif data:
-                self._file.seek(-len(data), os.SEEK_CUR)  # Partial entry; read it again later.
-        return self._next
 
 
 def pack(offset: int, time: float) -> bytes:

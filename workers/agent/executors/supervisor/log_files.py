@@ -23,7 +23,7 @@ STREAMS: Final = {
     STDOUT: api.LogStream.LOG_STREAM_STDOUT,
     STDERR: api.LogStream.LOG_STREAM_STDERR,
 }
-READ_BYTES: Final = 64 << 10
+READ_BYTES: Final = 128 << 10
 FILE_NAME: Final = re.compile(
     rf"(?P<log>{'|'.join(map(re.escape, STREAMS))})(?:\.(?P<number>[0-9]+))?(?P<index>\.times)?"
 )

@@ -1,62 +1,64 @@
 """Read a task's output from its rotated log files, with timestamps from `line_times`."""
 
 import asyncio
+import contextlib
 import os
 import sys
 import threading
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
+from itertools import pairwise
+from operator import attrgetter
 from pathlib import Path
 from typing import BinaryIO, Final
 
 from swarmd import api
+from swarmd.api import times
 from swarmd.common.clock import Clock
-from swarmd.rules.runtime import task_logs
+from swarmd.common.concurrency import wait_event
+from swarmd.rules.runtime import log_blocks, task_logs
+from swarmd.rules.runtime.log_blocks import MAX_LINE_BYTES, Origin, Passage
+from swarmd.system.files.path_events import DirectoryWrites
 from workers.agent.executors.supervisor import log_files
 from workers.agent.executors.supervisor.line_times import IndexReader
 from workers.agent.executors.supervisor.log_files import Span
 
-_POLL_SECONDS: Final = 0.25
-_MAX_LINE_BYTES: Final = 16 << 10  # Longer lines are split, as in Docker.
-_MAX_CHUNK_LINES: Final = 256  # Even an empty line takes about 100 bytes of memory.
-
-
-@dataclass(frozen=True, slots=True)
-class Line:
-    """A line of output, including its newline."""
-
-    stream: api.LogStream.ValueType
-    time: float
-    data: bytes
+_POLL_SECONDS: Final = 0.25  # for the exit, and for writes that the kernel does not report
+_WRITES: Final = DirectoryWrites()
+_NANOS: Final = attrgetter("nanos")
 
 
 async def read(
     directory: Path,
+    origin: Origin,
     options: api.LogSubscriptionOptions,
     clock: Clock,
     has_exited: Callable[[], Awaitable[bool]] | None = None,
-) -> AsyncGenerator[Line, None]:
-    """Yield the lines of the selected streams in time order.
+) -> AsyncGenerator[api.LogMessage, None]:
+    """Yield blocks with the lines of the selected streams in time order.
 
     A `tail` of 0 selects all lines, n skips the first n, and -n selects the last n - 1. With
     `follow`, continue until the program exits, and hold back an unterminated line until then.
     """
-    reader = _TaskReader(directory, options)
-    try:
+    written = asyncio.Event()
+    with contextlib.ExitStack() as stack:
+        reader = stack.enter_context(contextlib.closing(_TaskReader(directory, origin, options)))
+        if options.follow:
+            with contextlib.suppress(OSError):
+                stack.enter_context(_WRITES.watch(directory, written.set))
         while True:
+            written.clear()
             # Check before reading, so that output written just before the exit is not missed.
             is_final = not (options.follow and has_exited) or await has_exited()
             has_more = True
             while has_more:
-                lines, has_more = await asyncio.to_thread(reader.next_lines, is_final=is_final)
-                for line in lines:
-                    yield line
+                passages, has_more = await asyncio.to_thread(reader.read, is_final=is_final)
+                if passages:
+                    yield log_blocks.pack(passages)
             if is_final:
                 return
-            await clock.sleep(_POLL_SECONDS)
-    finally:
-        reader.close()
+            await wait_event(written, clock, _POLL_SECONDS)
 
 
 def count_lines(directory: Path, options: api.LogSubscriptionOptions, limit: int) -> int:
@@ -91,8 +93,9 @@ def _select(
 class _TaskReader:
     """A blocking reader that merges the logs in a task's directory."""
 
-    def __init__(self, path: Path, options: api.LogSubscriptionOptions) -> None:
+    def __init__(self, path: Path, origin: Origin, options: api.LogSubscriptionOptions) -> None:
         self._path = path
+        self._origin = origin
         self._options = options
         self._directory: int | None = None
         self._readers: list[_LogReader] = []
@@ -101,7 +104,7 @@ class _TaskReader:
         self._is_closed = False
         self._lock = threading.Lock()  # A cancelled call keeps running in its thread.
 
-    def next_lines(self, *, is_final: bool) -> tuple[list[Line], bool]:
+    def read(self, *, is_final: bool) -> tuple[list[Passage], bool]:
         """Return the next lines, and whether more are available now.
 
         With `is_final`, unterminated lines at the end of the logs are included.
@@ -110,8 +113,8 @@ class _TaskReader:
             with self._lock:
                 if self._is_closed or (self._directory is None and not self._open()):
                     return [], False
-                lines = self._skip(self._merge(is_final=is_final))
-                return lines, any(reader.fill(is_final=is_final) for reader in self._readers)
+                passages = self._skip(self._merge(is_final=is_final))
+                return passages, any(reader.fill(is_final=is_final) for reader in self._readers)
         finally:
             if self._is_closed:
                 self.close()
@@ -145,39 +148,47 @@ class _TaskReader:
                 is_selected = spans and spans[-1].inode == newest.inode
                 start = spans.pop().start if is_selected else newest.end
                 spans.append(replace(newest, start=start, end=sys.maxsize))
-            self._readers.append(_LogReader(directory, log, spans, self._options))
+            self._readers.append(_LogReader(directory, log, spans, self._origin, self._options))
         if self._tail < 0:
             self._to_skip = max(0, total - limit)
         return True
 
-    def _merge(self, *, is_final: bool) -> list[Line]:
-        ready = [reader for reader in self._readers if reader.fill(is_final=is_final)]
-        if not ready:
-            return []
+    def _merge(self, *, is_final: bool) -> list[Passage]:
+        ready = [reader.passages for reader in self._readers if reader.fill(is_final=is_final)]
         # Later lines must wait, because another stream may have earlier ones that are still unread.
-        end = min(max(line.time for line in reader.lines) for reader in ready)
-        lines: list[Line] = []
-        for reader in ready:
-            while reader.lines and reader.lines[0].time <= end:
-                lines.append(reader.lines.popleft())
-        return sorted(lines, key=lambda line: line.time) if len(ready) > 1 else lines
+        end = min((max(map(_NANOS, passages)) for passages in ready), default=0)
+        due: list[Passage] = []
+        for passages in ready:
+            while passages and passages[0].nanos <= end:
+                due.append(passages.popleft())
+        return sorted(due, key=_NANOS) if len(ready) > 1 else due
 
-    def _skip(self, lines: list[Line]) -> list[Line]:
-        skipped = 0
-        while self._to_skip and skipped < len(lines):
-            data = lines[skipped].data
-            self._to_skip -= data.endswith(b"\n") or len(data) < _MAX_LINE_BYTES
-            skipped += 1
-        return lines[skipped:]
+    def _skip(self, passages: list[Passage]) -> list[Passage]:
+        for number, passage in enumerate(passages):
+            if not self._to_skip:
+                return passages[number:]
+            *skipped, rest = passage.data.split(b"\n", self._to_skip)
+            self._to_skip -= len(skipped)
+            if rest and not self._to_skip:
+                return [passage._replace(data=rest), *passages[number + 1 :]]
+            if len(rest) % MAX_LINE_BYTES:  # It is the last line, not a fragment.
+                self._to_skip -= 1
+        return []
 
 
 class _LogReader:
     """A reader for the spans of one log and, with `follow`, for the files that come after them."""
 
     def __init__(
-        self, directory: int, log: str, spans: list[Span], options: api.LogSubscriptionOptions
+        self,
+        directory: int,
+        log: str,
+        spans: list[Span],
+        origin: Origin,
+        options: api.LogSubscriptionOptions,
     ) -> None:
-        self.lines: deque[Line] = deque()
+        self.passages: deque[Passage] = deque()
+        self._origin = origin
         self._directory = directory
         self._log = log
         self._stream = log_files.STREAMS[log]
@@ -191,7 +202,7 @@ class _LogReader:
 
     def fill(self, *, is_final: bool) -> bool:
         """Read until a line is buffered. Return False if none is available yet."""
-        while not self.lines:
+        while not self.passages:
             # Look for a newer file first: once one exists, the current file is complete.
             if self._follow and not self._spans:
                 self._spans += self._newer_spans()
@@ -215,16 +226,13 @@ class _LogReader:
         if self._file is None:
             return b""
         size = min(log_files.READ_BYTES, self._end - self._offset)
-        chunk = os.pread(self._file.fileno(), size, self._offset)
-        *lines, rest = chunk.split(b"\n", _MAX_CHUNK_LINES)
-        return chunk.removesuffix(rest) if len(lines) == _MAX_CHUNK_LINES else chunk
+        return os.pread(self._file.fileno(), size, self._offset)
 
     def _open(self, span: Span) -> None:
         if files := log_files.open_span(self._directory, span):
             self.close()
             self._file, self._times = files
             self._offset, self._end = span.start, span.end
-            self._times.seek(span.start)
 
     def _newer_spans(self) -> list[Span]:
         try:
@@ -235,41 +243,52 @@ class _LogReader:
         if current and current.st_ino == newest.st_ino and current.st_size >= self._offset:
             return []
         spans = log_files.list_spans(self._directory, self._log)
-        # The inode stays the same if a log without backups is truncated.
-        if current and current.st_ino != newest.st_ino:
-            inodes = [span.inode for span in spans]
-            if current.st_ino in inodes:
-                spans = spans[inodes.index(current.st_ino) + 1 :]
-            else:
-                spans = [span for span in spans if span.modified >= current.st_mtime]
+        inodes = [span.inode for span in spans]
+        if current and current.st_ino in inodes:
+            is_truncated = current.st_ino == newest.st_ino
+            position = inodes.index(current.st_ino)
+            spans = spans[position if is_truncated else position + 1 :]
+        elif current:
+            spans = [span for span in spans if span.modified >= current.st_mtime]
         return [replace(span, end=sys.maxsize) for span in spans]
 
     def _split(self, chunk: bytes) -> None:
-        if self._times is not None:
-            self._times.refresh()
-        start = self._offset - len(self._partial)
+        """Buffer the complete lines, and the complete fragments of a long one."""
+        data, start = self._partial + chunk, self._offset - len(self._partial)
         self._offset += len(chunk)
-        *complete, self._partial = (self._partial + chunk).split(b"\n")
-        for text in complete:
-            self._add_line(text + b"\n", start)
-            start += len(text) + 1
-        if whole := len(self._partial) // _MAX_LINE_BYTES * _MAX_LINE_BYTES:
-            self._add_line(self._partial[:whole], start)
-            self._partial = self._partial[whole:]
+        end = data.rfind(b"\n") + 1
+        cut = len(data) - (len(data) - end) % MAX_LINE_BYTES
+        self._partial = data[cut:]
+        self._add(data[:end], start)
+        self._add(data[end:cut], start + end)
 
     def _flush(self) -> None:
         partial, self._partial = self._partial, b""
-        self._add_line(partial, self._offset - len(partial))
+        self._add(partial, self._offset - len(partial))
 
-    def _add_line(self, text: bytes, offset: int) -> None:
-        """Buffer a line if it is in the time range, splitting it if it is too long."""
-        time = self._time(max(0, offset))
-        if self._since <= time <= self._until:
-            for start in range(0, len(text), _MAX_LINE_BYTES):
-                self.lines.append(Line(self._stream, time, text[start : start + _MAX_LINE_BYTES]))
+    def _add(self, data: bytes, offset: int) -> None:
+        """Buffer the lines in the time range. Each has the time of its first byte."""
+        if not data:
+            return
+        entries = self._find_times(offset, offset + len(data))
+        ends = [
+            data.find(b"\n", following - offset - 1) + 1 or len(data)
+            for following, _ in entries[1:]
+        ]
+        bounds = pairwise([0, *sorted(ends), len(data)])  # An index may be damaged.
+        self.passages += [
+            Passage(times.to_nanos(time), self._stream, data[start:end], self._origin)
+            for (_, time), (start, end) in zip(entries, bounds, strict=True)
+            if start < end and self._since <= time <= self._until
+        ]
 
-    def _time(self, offset: int) -> float:
-        """Return the time of the data at `offset`, or the file's mtime if it has no index."""
+    def _find_times(self, start: int, end: int) -> list[tuple[int, float]]:
+        """Return the index entries of a range. Data without one has the file's mtime."""
         assert self._file is not None
         assert self._times is not None
-        return self._times.time_at(offset) or os.fstat(self._file.fileno()).st_mtime
+        self._times.refresh()
+        start = max(0, start)  # A line may have begun in the previous file.
+        entries = self._times.entries(start, max(end, start + 1))
+        if not entries or entries[0][0] > start:
+            entries.insert(0, (start, os.fstat(self._file.fileno()).st_mtime))
+        return entries

@@ -57,8 +57,8 @@ class RotatingLog:
     """A log that is created on first write. Its methods block, and never raise OSError.
 
     Output that cannot be written is dropped, except for the last `keep_bytes`, which precede the
-    next write. `warn` is called once for each series of failures. Another program may rotate the
-    log, unless it is `indexed`.
+    next write. `warn` is called once for each series of failures. Another program may delete or
+    truncate the log, and may also rotate it unless it is `indexed`.
     """
 
     def __init__(
@@ -120,7 +120,7 @@ class RotatingLog:
         """Delete the current file."""
         with contextlib.suppress(OSError):
             Path(self._path).unlink()
-        self._restart()
+        self.close()
 
     def close(self) -> None:
         """Close the file. The next write opens it again."""
@@ -131,21 +131,24 @@ class RotatingLog:
             with contextlib.suppress(OSError):
                 os.close(descriptor)
 
-    def _close_if_moved(self) -> None:
-        if (
-            not self._index
-            and self._file >= 0
-            and external_rotation.is_moved(self._file, self._path)
-        ):
+    def _close_if_gone(self) -> None:
+        if self._index:
+            if not os.fstat(self._file).st_nlink:
+                self.close()
+        elif external_rotation.is_moved(self._file, self._path):
             external_rotation.wait_for_replacement(self._file, self._path)
             self.close()
 
     def _prepare(self) -> int:
         """Open the file, and return its size."""
-        self._close_if_moved()
+        if self._file >= 0:
+            self._close_if_gone()
         if self._file < 0:
             self._open()
-        return os.fstat(self._file).st_size
+        size = os.fstat(self._file).st_size
+        if self._index:
+            self._index.check_log_size(size)
+        return size
 
     def _used_bytes(self) -> int:
         """Return the size that counts against the limit. Short lines have a large index."""
@@ -176,7 +179,7 @@ class RotatingLog:
             rotate(self._path, self.backups)
         else:
             os.ftruncate(self._file, 0)
-        self._restart()
+        self.close()
 
     def _open(self) -> None:
         try:
@@ -185,8 +188,3 @@ class RotatingLog:
             # Not its parents: they belong to a state directory, which may have been deleted.
             Path(self._path).parent.mkdir(_DIRECTORY_MODE, exist_ok=True)
             self._file = os.open(self._path, _APPEND, _FILE_MODE)
-
-    def _restart(self) -> None:
-        self.close()
-        if self._index:
-            self._index.restart()

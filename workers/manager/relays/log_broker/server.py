@@ -44,7 +44,9 @@ class LogBroker(LogsServicer, LogBrokerServicer):
     ) -> AsyncGenerator[api.SubscribeLogsMessage, None]:
         """Stream log messages. Raises IncompleteError at the end if some are missing."""
         _check_request(request)
-        subscription = Subscription(ids.new_id(self._rng), request.selector, request.options)
+        subscription = Subscription(
+            ids.new_id(self._rng), request.selector, request.options, self._clock.now()
+        )
         self._subscriptions[subscription.id] = subscription
         owned = OwnedTasks()
         runner = owned.start(self._run_subscription(subscription))

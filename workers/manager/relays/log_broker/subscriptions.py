@@ -2,14 +2,15 @@
 
 import asyncio
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 from typing import Final
-
-from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd import api
 from swarmd.api import nodes, tasks, times
 from swarmd.errors import SwarmError
 from swarmd.rules.lifecycle import one_off
+from swarmd.rules.runtime import log_blocks
+from swarmd.rules.runtime.log_positions import LogPositions
 from swarmd.store import ReadTx, by
 from workers.manager.relays.log_broker.outbox import Outbox
 from workers.manager.relays.log_broker.sequencer import Sequencer
@@ -34,7 +35,11 @@ class Subscription:
     """
 
     def __init__(
-        self, subscription_id: str, selector: api.LogSelector, options: api.LogSubscriptionOptions
+        self,
+        subscription_id: str,
+        selector: api.LogSelector,
+        options: api.LogSubscriptionOptions,
+        now: float,
     ) -> None:
         self.id = subscription_id
         self.options = options
@@ -43,7 +48,8 @@ class Subscription:
         self.outbox = Outbox(subscription_id)
         self.sequencer = Sequencer(self.outbox)
         self.finished = asyncio.Event()
-        self._last_timestamps: dict[str, Timestamp] = {}  # by node ID
+        self._start_nanos = times.to_nanos(now)
+        self._positions: dict[str, LogPositions] = {}  # of the nodes that have responded
         self._task_ids = frozenset(selector.task_ids)
         self._service_ids = frozenset(selector.service_ids)
         self._all_nodes: set[str] = set()
@@ -62,40 +68,38 @@ class Subscription:
         return node_id in (self._all_nodes if self.follow else self._unfinished)
 
     def has_responded(self, node_id: str) -> bool:
-        return node_id in self._last_timestamps
+        return node_id in self._positions
 
     @property
     def unresponsive(self) -> frozenset[str]:
         """The nodes that have not responded at all."""
-        return frozenset(self.nodes - self._last_timestamps.keys())
+        return frozenset(self.nodes - self._positions.keys())
 
     def message(self, node_id: str, *, close: bool = False) -> api.SubscriptionMessage:
         """Build the subscription message for a node.
 
-        A node that reconnects resumes from the timestamp of its last message.
+        A node that reconnects resumes where it was interrupted.
         """
         message = api.SubscriptionMessage(
             id=self.id, selector=self.selector, options=self.options, close=close
         )
-        if node_id in self._last_timestamps:
-            message.options.tail = 0
-            message.options.since.CopyFrom(self._last_timestamps[node_id])
+        if positions := self._positions.get(node_id):
+            positions.rewind(message.options)
+        elif self.follow and self.options.tail == -1:  # Without a backlog, no response is due.
+            self._positions[node_id] = LogPositions(self.options, self._start_nanos)
         return message
-
-    def _record_progress(self, node_id: str, messages: Sequence[api.LogMessage]) -> None:
-        """Record the latest timestamp that the node has sent."""
-        last = self._last_timestamps.setdefault(node_id, self.options.since)
-        self._last_timestamps[node_id] = max(
-            [last, *(entry.timestamp for entry in messages)], key=times.seconds
-        )
 
     async def publish(self, node_id: str, messages: Sequence[api.LogMessage]) -> None:
         """Pass on a node's messages, in time order unless the subscription follows the logs."""
-        self._record_progress(node_id, messages)
-        if self.follow:
-            await self.outbox.put(messages)
-        else:
+        if node_id not in self._positions:
+            self._positions[node_id] = LogPositions(self.options, self._start_nanos)
+        if not self.follow:
             await self.sequencer.put(node_id, messages)
+            return
+        positions = self._positions[node_id]
+        blocks = [positions.omit_replayed(log_blocks.unpack(message)) for message in messages]
+        await self.outbox.put([log_blocks.pack(passages) for passages in blocks if passages])
+        positions.record(chain.from_iterable(blocks))
 
     def selects(self, task: api.Task) -> bool:
         """Return whether the selector includes the task or its service."""

@@ -10,6 +10,7 @@ from swarmd import api
 from swarmd.api import images, tasks, times
 from swarmd.api.protos.programs_pb2 import OutputLine, Program
 from swarmd.api.protos.stats_pb2 import StatsRequest, StatsResponse, TaskStats
+from swarmd.common.clock import Clock
 from swarmd.common.concurrency import time_limit
 from swarmd.errors import SwarmError
 from swarmd.rpc import task_stats
@@ -71,16 +72,13 @@ def _in_order(ports: Iterable[str]) -> list[str]:
     return sorted(ports, key=lambda port: (len(port.partition("/")[0]), port))
 
 
-def _by_start(candidates: Iterable[api.Task]) -> list[str]:
-    started = (task for task in candidates if task.status.state >= api.TaskState.STARTING)
-    ordered = sorted(started, key=lambda task: (tasks.is_running(task), tasks.created(task)))
-    return [task.id for task in ordered]
-
-
 class NodeReader:
     """Reads output and resource use. What a node does not deliver in time is left out."""
 
-    def __init__(self, subscribe: log_tails.SubscribeLogs, relay: NodeCallRelay) -> None:
+    def __init__(
+        self, subscribe: log_tails.SubscribeLogs, relay: NodeCallRelay, clock: Clock
+    ) -> None:
+        self._clock = clock
         self._subscribe = subscribe
         self._relay = relay
         self._causes: dict[str, str] = {}
@@ -94,7 +92,7 @@ class NodeReader:
         if task_id in self._causes:
             return self._causes[task_id]
         lines = await log_tails.read_tail(
-            self._subscribe, [task_id], _NODE_SECONDS, log_tails.CAUSE_LINES
+            self._subscribe, task_id, _NODE_SECONDS, log_tails.CAUSE_LINES
         )
         if len(self._causes) >= _MAX_CAUSES:
             self._causes.clear()
@@ -104,16 +102,25 @@ class NodeReader:
 
     async def output(self, candidates: Iterable[api.Task]) -> list[OutputLine]:
         """Return the last lines of the tasks that have started most recently."""
-        task_ids = _by_start(candidates)[-_MAX_TAILS:]
-        return (
-            await log_tails.read_tail(self._subscribe, task_ids, _NODE_SECONDS) if task_ids else []
-        )
+        if not (latest := self._by_start(candidates)[-_MAX_TAILS:]):
+            return []
+        return await log_tails.read_latest(self._subscribe, latest, _NODE_SECONDS, self._clock)
 
     async def first_output(self, candidates: Iterable[api.Task]) -> list[OutputLine]:
         """Return the first lines of the task that has started most recently."""
-        if not (task_ids := _by_start(candidates)):
+        if not (started := self._by_start(candidates)):
             return []
-        return await log_tails.read_head(self._subscribe, task_ids[-1], _NODE_SECONDS)
+        return await log_tails.read_head(self._subscribe, started[-1].id, _NODE_SECONDS)
+
+    def _by_start(self, candidates: Iterable[api.Task]) -> list[api.Task]:
+        now = self._clock.now()
+
+        def rank(task: api.Task) -> tuple[bool, bool, float]:
+            # A task from the future was created before the clock was set back.
+            return tasks.is_running(task), tasks.created(task) <= now, tasks.created(task)
+
+        started = (task for task in candidates if task.status.state >= api.TaskState.STARTING)
+        return sorted(started, key=rank)
 
     async def usage(self, running: Collection[api.Task]) -> dict[str, TaskStats]:
         """Return the resource use by task ID."""

@@ -53,7 +53,7 @@ class ProgramsApi(ProgramsServicer):
         self._store = store
         self._clock = clock
         self._states = StateCache(store)
-        self._nodes = details.NodeReader(subscribe, relay)
+        self._nodes = details.NodeReader(subscribe, relay, clock)
         self._rows: WeakKeyDictionary[Summary, messages.Program] = WeakKeyDictionary()
 
     async def GetTargets(

@@ -5,6 +5,8 @@ import struct
 import pytest
 
 from swarmd import api
+from swarmd.rules.runtime import log_blocks
+from swarmd.rules.runtime.log_blocks import Origin
 from workers.agent.executors.docker import output
 from workers.agent.executors.errors import ExecutorError
 
@@ -13,6 +15,10 @@ STDOUT, STDERR = api.LogStream.LOG_STREAM_STDOUT, api.LogStream.LOG_STREAM_STDER
 
 def frame(stream_id: int, text: bytes) -> bytes:
     return struct.pack(">BxxxL", stream_id, len(text)) + text
+
+
+def parse(stream, text: bytes) -> api.LogMessage:
+    return log_blocks.pack([output.parse_entry(stream, text, Origin())])
 
 
 @pytest.mark.parametrize("size", [1, 3, 7, 8, 9, 100])
@@ -44,7 +50,7 @@ def test_system_error_frame_raises() -> None:
 
 
 def test_timestamp_with_a_utc_offset() -> None:
-    message = output.parse_message(STDOUT, b"2026-01-02T04:04:05.5+01:00  line\n")
+    message = parse(STDOUT, b"2026-01-02T04:04:05.5+01:00  line\n")
     assert ("2026-01-02T03:04:05.500Z", b"line\n") == (
         message.timestamp.ToJsonString(),
         message.data,
@@ -52,22 +58,19 @@ def test_timestamp_with_a_utc_offset() -> None:
 
 
 def test_line_without_a_timestamp_is_unchanged() -> None:
-    assert (
-        b"Error grabbing logs: EOF"
-        == output.parse_message(STDOUT, b"Error grabbing logs: EOF").data
-    )
+    assert b"Error grabbing logs: EOF" == parse(STDOUT, b"Error grabbing logs: EOF").data
 
 
 def test_timestamp_attributes_and_text_are_parsed() -> None:
     text = b"2026-01-02T03:04:05.000000678Z a=b%20c,d=%2C a line\n"
-    message = output.parse_message(STDERR, text)
+    message = parse(STDERR, text)
     assert b"a line\n" == message.data
     assert [("a", "b c"), ("d", ",")] == [(attr.key, attr.value) for attr in message.attrs]
     assert "2026-01-02T03:04:05.000000678Z" == message.timestamp.ToJsonString()
 
 
 def test_leading_spaces_are_preserved() -> None:
-    message = output.parse_message(STDOUT, b"2026-01-02T03:04:05Z   indented = x\n")
+    message = parse(STDOUT, b"2026-01-02T03:04:05Z   indented = x\n")
     assert (b" indented = x\n", 0) == (message.data, len(message.attrs))
 
 

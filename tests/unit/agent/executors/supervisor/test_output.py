@@ -1,19 +1,28 @@
 """Tests for reading rotated log files and their timestamp indexes."""
 
+import asyncio
 import os
-from contextlib import closing
+from contextlib import AsyncExitStack, aclosing
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 
 from swarmd import api
 from swarmd.api import times
+from swarmd.rules.runtime.log_blocks import Origin
 from tests.fakes.clock import START, FakeClock
-from workers.agent.executors.supervisor import line_times, output
-from workers.agent.executors.supervisor.output import Line
+from tests.support.objects.log_lines import single_lines
+from workers.agent.executors.supervisor import line_times, log_files, output
 from workers.agent.executors.supervisor.rotating_log import RotatingLog
 
 OUT, ERR = api.LogStream.LOG_STREAM_STDOUT, api.LogStream.LOG_STREAM_STDERR
+
+
+class Line(NamedTuple):
+    stream: int
+    time: float
+    data: bytes
 
 
 @pytest.fixture
@@ -36,7 +45,8 @@ async def has_exited() -> bool:
 
 async def read(directory: Path, **options: object) -> list[Line]:
     subscription = api.LogSubscriptionOptions(**options)
-    return [line async for line in output.read(directory, subscription, FakeClock(), has_exited)]
+    lines = single_lines(output.read(directory, Origin(), subscription, FakeClock(), has_exited))
+    return [Line(item.stream, times.seconds(item.timestamp), item.data) async for item in lines]
 
 
 async def test_lines_span_rotated_files_oldest_first(directory: Path) -> None:
@@ -122,10 +132,10 @@ async def test_follow_flushes_the_last_line_on_exit(directory: Path) -> None:
 async def test_file_rotated_during_a_read_is_finished(tmp_path: Path) -> None:
     log = tmp_path / "stdout.log"
     log.write_text("1\n")
-    reader = output._TaskReader(tmp_path, api.LogSubscriptionOptions(follow=True))
+    reader = output._TaskReader(tmp_path, Origin(), api.LogSubscriptionOptions(follow=True))
 
     def read_next() -> list[bytes]:
-        return [line.data for line in reader.next_lines(is_final=False)[0]]
+        return [line.data for line in reader.read(is_final=False)[0]]
 
     assert [b"1\n"] == read_next()
     with log.open("a") as file:
@@ -156,9 +166,72 @@ async def test_rotation_handles_a_huge_backup_count(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("line", [b"\n", b"x" * 255 + b"\n"], ids=["empty", "long"])
-async def test_lines_are_read_in_small_batches(tmp_path: Path, line: bytes) -> None:
-    (tmp_path / "stdout.log").write_bytes(line * 1024 + b"end")
-    with closing(output._TaskReader(tmp_path, api.LogSubscriptionOptions())) as reader:
-        batch, _ = reader.next_lines(is_final=True)
-    assert 256 == len(batch)
-    assert [line] * 1024 + [b"end"] == [item.data for item in await read(tmp_path)]
+async def test_lines_are_read_in_blocks_of_a_limited_size(tmp_path: Path, line: bytes) -> None:
+    block = line * (log_files.READ_BYTES // len(line))
+    (tmp_path / "stdout.log").write_bytes(block * 3 + b"end")
+    blocks = output.read(tmp_path, Origin(), api.LogSubscriptionOptions(), FakeClock())
+    assert [block, block, block, b"end"] == [item.data async for item in blocks]
+
+
+async def keeps_running() -> bool:
+    return False
+
+
+def follow(directory: Path):
+    """Follow a log with a clock that stands still, so that only a write wakes the reader."""
+    options = api.LogSubscriptionOptions(follow=True)
+    return aclosing(output.read(directory, Origin(), options, FakeClock(), keeps_running))
+
+
+async def next_line(blocks) -> tuple[int, bytes]:
+    block = await asyncio.wait_for(anext(blocks), 20)
+    return block.timestamp.seconds, block.data
+
+
+def inotify_count() -> int:
+    return sum("inotify" in str(link.resolve()) for link in Path("/proc/self/fd").iterdir())
+
+
+async def test_followers_wake_on_a_write_and_share_an_inotify_instance(tmp_path: Path) -> None:
+    before = inotify_count()
+    async with AsyncExitStack() as stack:
+        followers = []
+        for name in "abb":
+            (tmp_path / name).mkdir(exist_ok=True)
+            followers.append(await stack.enter_async_context(follow(tmp_path / name)))
+        for second in (1, 2):
+            for name in "ab":
+                write_log(tmp_path / name / "stdout.log", (second, f"{name}\n"), size=100)
+            lines = [await next_line(blocks) for blocks in followers]
+            assert [(second, b"a\n"), (second, b"b\n"), (second, b"b\n")] == lines
+        assert before + 1 == inotify_count()
+        await followers[1].aclose()
+        write_log(tmp_path / "b/stdout.log", (3, "last\n"), size=100)
+        assert (3, b"last\n") == await next_line(followers[2])
+    assert before == inotify_count()
+
+
+@pytest.mark.parametrize(
+    "clear",
+    [
+        lambda log: log.unlink(),
+        lambda log: [file.unlink() for file in log.parent.glob("stdout.log*")],
+        lambda log: os.truncate(log, 0),
+        lambda log: [os.truncate(file, 0) for file in log.parent.glob("stdout.log*")],
+    ],
+    ids=["delete", "delete all", "truncate", "truncate all"],
+)
+async def test_log_continues_after_an_operator_has_cleared_it(tmp_path: Path, clear) -> None:
+    path = tmp_path / "stdout.log"
+    log = RotatingLog(str(path), 70, 1, pytest.fail, indexed=True)
+    async with follow(tmp_path) as blocks:
+        for second, line in enumerate([b"rotated" * 8 + b"\n", b"earlier\n", b"later\n"], 1):
+            log.write(line, second)
+            assert (second, line) == await next_line(blocks)
+        clear(path)
+        for second in (4, 5):
+            log.write(b"new\n", second)
+            assert (second, b"new\n") == await next_line(blocks)
+    log.close()
+    lines = await read(tmp_path, since=times.timestamp(2))
+    assert [Line(OUT, 4, b"new\n"), Line(OUT, 5, b"new\n")] == lines

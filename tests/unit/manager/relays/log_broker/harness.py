@@ -65,8 +65,8 @@ class BrokerHarness:
     def subscribe(self, **selector: Any) -> "Subscriber":
         return Subscriber(self, selector, api.LogSubscriptionOptions())
 
-    def follow(self, **selector: Any) -> "Subscriber":
-        return Subscriber(self, selector, api.LogSubscriptionOptions(follow=True))
+    def follow(self, tail: int = 0, **selector: Any) -> "Subscriber":
+        return Subscriber(self, selector, api.LogSubscriptionOptions(follow=True, tail=tail))
 
     def spawn(self, coroutine: Any) -> "asyncio.Task[Any]":
         self.calls.append(asyncio.create_task(coroutine))

@@ -204,9 +204,24 @@ async def test_follow_resumes_after_agent_reconnects(harness: BrokerHarness):
     await agent.disconnect()
     agent = await harness.agent("n1")
     resumed = await agent.next_subscription()
-    assert (17, 500_000_000) == (resumed.options.since.seconds, resumed.options.since.nanos)
-    await agent.publish(agent.build_messages(resumed.id, b"two\n"))
-    assert [b"two\n"] == await subscriber.next()
+    assert subscription == resumed
+    message.messages.extend([agent.line(b"two\n", time=17.5), agent.line(b"three\n", time=18)])
+    await agent.publish([message])
+    assert [b"two\n", b"three\n"] == await subscriber.next()
+
+
+async def test_follow_without_a_backlog_includes_the_lines_of_an_outage(harness: BrokerHarness):
+    agent = await harness.agent("n1")
+    await harness.task("n1")
+    subscriber, start = harness.follow(service_ids=["web"], tail=-1), harness.clock.now()
+    await agent.next_subscription()
+    await agent.disconnect()
+    agent = await harness.agent("n1")
+    resumed = await agent.next_subscription()
+    assert (0, start - 1) == (resumed.options.tail, resumed.options.since.seconds)
+    lines = [agent.line(b"before\n", time=start - 0.5), agent.line(b"during\n", time=start + 1)]
+    await agent.publish([api.PublishLogsMessage(subscription_id=resumed.id, messages=lines)])
+    assert [b"during\n"] == await subscriber.next()
 
 
 @pytest.mark.parametrize("follow", [False, True])

@@ -1,7 +1,8 @@
 """The lines that `logs --follow` prints after it has reconnected."""
 
 from swarmd import api
-from swarmd.ctl.logs.resume import LogPositions
+from swarmd.rules.runtime.log_positions import LogPositions
+from tests.support.objects.log_lines import passage
 
 START = 100
 
@@ -9,18 +10,25 @@ START = 100
 def resume(printed: str, replayed: str, tail: int = 0) -> tuple[str, int]:
     """Return the new lines and the start of the new request. A line is TASK@SECONDS."""
 
-    def message(line: str) -> api.LogMessage:
-        task, _, seconds = line.partition("@")
-        return api.LogMessage(context={"task_id": task}, timestamp={"seconds": int(seconds)})
+    def parse(lines: str):
+        parts = [(line, *line.split("@")) for line in lines.split()]
+        return [passage(task, int(seconds), f"{line} ".encode()) for line, task, seconds in parts]
 
     options = api.LogSubscriptionOptions(tail=tail)
     positions = LogPositions(options, START * 10**9)
-    for line in printed.split():
-        positions.record(message(line))
+    positions.record(parse(printed))
     positions.rewind(options)
     assert 0 == options.tail
-    new = [line for line in replayed.split() if not positions.is_replayed(message(line))]
-    return " ".join(new), options.since.seconds
+    new = b"".join(item.data for item in positions.omit_replayed(parse(replayed)))
+    return new.decode().strip(), options.since.seconds
+
+
+def test_passage_is_continued_however_it_was_divided():
+    options = api.LogSubscriptionOptions()
+    positions = LogPositions(options, 0)
+    positions.record([passage("a", 1, b"1\n"), passage("a", 1, b"2\n")])
+    positions.rewind(options)
+    assert [passage("a", 1, b"3\n")] == positions.omit_replayed([passage("a", 1, b"1\n2\n3\n")])
 
 
 def test_lines_with_the_same_timestamp_are_counted():
