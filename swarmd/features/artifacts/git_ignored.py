@@ -27,11 +27,11 @@ def find(root: Path, files: Sequence[str], own: Patterns) -> dict[str, str]:
         is_ignored = _read_files(root, files, root)  # a build directory inside a repository
     found = {}
     for file in files:
+        if not _BUILD_OUTPUT.isdisjoint(file.split("/")[:-1]):
+            continue
         paths = list(_lineage(file))
         start = next((index for index, path in enumerate(paths) if is_ignored(path)), None)
-        if start is None or _BUILD_OUTPUT & set(file.split("/")[:-1]):
-            continue
-        if all(_decide(own, path) is not False for path in paths[start:]):
+        if start is not None and all(_decide(own, path) is not False for path in paths[start:]):
             found[file] = paths[start]
     return found
 

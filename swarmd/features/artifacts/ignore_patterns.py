@@ -35,11 +35,14 @@ _CLASSES: Final = {
 _TRIMMED: Final = re.compile(r"[ \t]*((?:\\.|.)*?)[ \t]*")
 _INVALID: Final = re.compile(r"//|/$|(?<!\\)(?:\\\\)*\\$")  # an empty name, or a final escape
 _TOKEN: Final = re.compile(r"\\.|\[([!^]?+)((?=.)\]?+(?:\[:[^\]]*:\]|\\.|[^\]])*+)\]")
+_NAMED_GROUP: Final = re.compile(r"\(\?P<\w+>")
 _MEMBER: Final = re.compile(r"\[:([^\]]*):\]|\\?(.)(?:-\\?(.))?")
 
 
 class _Rule(NamedTuple):
     regex: re.Pattern[str]
+    is_anchored: bool
+    """Whether it matches the whole path, instead of its last name."""
     ignores: bool
     only_directories: bool
     has_wildcard: bool
@@ -50,6 +53,8 @@ class Patterns:
 
     def __init__(self, lines: Iterable[bytes]) -> None:
         self._rules = [rule for line in lines if (rule := _parse(line.decode("latin-1")))]
+        self._any_path = _join(rule for rule in self._rules if rule.is_anchored)
+        self._any_name = _join(rule for rule in self._rules if not rule.is_anchored)
 
     @classmethod
     def read(cls, path: Path) -> Self:
@@ -71,10 +76,20 @@ class Patterns:
 
     def _match(self, path: str, is_directory: bool) -> _Rule | None:
         text = os.fsencode(path).decode("latin-1") + _TERMINATOR
+        name = text.rpartition("/")[2]
+        if not (self._any_name.match(name) or self._any_path.match(text)):
+            return None  # Most paths match no rule, and a directory may have very many.
         for rule in reversed(self._rules):
-            if (is_directory or not rule.only_directories) and rule.regex.match(text):
+            applies = is_directory or not rule.only_directories
+            if applies and rule.regex.match(text if rule.is_anchored else name):
                 return rule
         return None
+
+
+def _join(rules: Iterable[_Rule]) -> re.Pattern[str]:
+    """Return an expression that matches if one of the rules does."""
+    alternatives = (_NAMED_GROUP.sub("(?:", rule.regex.pattern) for rule in rules)
+    return re.compile("|".join(alternatives) or _NO_BYTE, re.DOTALL)
 
 
 def _parse(line: str) -> _Rule | None:
@@ -88,14 +103,16 @@ def _parse(line: str) -> _Rule | None:
         pattern = _TOKEN.sub(_simplify, pattern)
         pattern = re.sub(r"(?<=/)\*{3,}(?=/|$)", "**", pattern)
         pattern += "/*" if pattern.endswith("/**") else ""
-        anchored = pattern if is_anchored else f"**/{pattern}"
+        anchored = pattern if is_anchored else f"/{pattern}"
         regex, _ = GitIgnoreSpecPattern.pattern_to_regex(anchored + _TERMINATOR)
     except (KeyError, ValueError):
         return None
     if regex is None or _INVALID.search(pattern):
         return None
     ignores, has_wildcard = not line.startswith("!"), "*" in line or "?" in line
-    return _Rule(re.compile(regex, re.DOTALL), ignores, line.endswith("/"), has_wildcard)
+    return _Rule(
+        re.compile(regex, re.DOTALL), is_anchored, ignores, line.endswith("/"), has_wildcard
+    )
 
 
 def _simplify(token: re.Match[str]) -> str:
