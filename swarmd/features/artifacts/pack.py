@@ -4,14 +4,16 @@ The archive is sorted and uncompressed, and has no times or owners. Of the permi
 only whether a file is executable and whether it is private.
 """
 
+# ruff: noqa: PTH115, PTH116, PTH208 - pathlib takes longer than the system calls for each file
+
 import functools
 import os
 import re
 import stat
-import tarfile
+import struct
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from swarmd.features.artifacts import formats, git_ignored, limits
 from swarmd.features.artifacts.ignore_patterns import Patterns
@@ -29,7 +31,20 @@ _KEY: Final = re.compile(
 )
 _KEY_SUFFIXES: Final = (".key", ".p12", ".pfx", ".jks", ".keystore")  # These may have no header.
 _MAX_KEY_BYTES: Final = 64 << 10
-_END: Final = bytes(2 * tarfile.BLOCKSIZE)
+_BLOCK_BYTES: Final = 512
+_END: Final = bytes(2 * _BLOCK_BYTES)
+_NAME_BYTES: Final = 100
+_HEADER: Final = struct.Struct("100s 8s 8s 8s 12s 12s 8s c 100s 255s")
+_CHECKSUM: Final = slice(148, 155)
+_FILE, _LINK, _DIRECTORY, _LONG_TARGET, _LONG_NAME = b"0", b"2", b"5", b"K", b"L"
+
+
+class _Entry(NamedTuple):
+    name: str
+    kind: bytes
+    mode: int
+    size: int
+    target: str
 
 
 class LocalArtifact:
@@ -40,7 +55,8 @@ class LocalArtifact:
     ) -> None:
         """List the files. `omits` leaves out the private ones and any virtual environment."""
         self._path = path
-        self._entries: list[tarfile.TarInfo] = []
+        self._root = Path(os.path.realpath(path))
+        self._entries: list[_Entry] = []
         self._private = set(filter(None, map(_identify, private_files)))
         self._omits = omits
         self.omitted: list[str] = []
@@ -55,7 +71,7 @@ class LocalArtifact:
     def chunks(self) -> Iterator[bytes]:
         """Yield the artifact's content."""
         if not self._entries:
-            yield from _read(self._path, self.size)
+            yield from _read(str(self._root), self.size)
             return
         buffer = bytearray()
         for part in self._archive():
@@ -71,23 +87,22 @@ class LocalArtifact:
 
     def secrets(self) -> list[str]:
         """Return the env files and private keys among those paths."""
-        return [name for name in self._ignored_files if _is_secret(self._path, name)]
+        return [name for name in self._ignored_files if _is_secret(self._root, name)]
 
     @functools.cached_property
     def _ignored_files(self) -> dict[str, str]:
-        files = [entry.name for entry in self._entries if not entry.isdir()]
-        return git_ignored.find(self._path.resolve(), files, self._patterns) if files else {}
+        files = [entry.name for entry in self._entries if entry.kind != _DIRECTORY]
+        return git_ignored.find(self._root, files, self._patterns) if files else {}
 
     def databases(self) -> list[str]:
         """Return the packed SQLite databases that the ignore file does not confirm."""
         return [
             entry.name
             for entry in self._entries
-            if entry.isfile()
-            and entry.size >= _SQLITE_PAGE_BYTES
+            if entry.size >= _SQLITE_PAGE_BYTES
             and entry.size % _SQLITE_PAGE_BYTES == 0
             and self._patterns.ignores(entry.name, is_directory=False) is not False
-            and _is_database(self._path / entry.name)
+            and _is_database(self._root / entry.name)
         ]
 
     def _check_file(self) -> None:
@@ -101,48 +116,65 @@ class LocalArtifact:
 
     def _list_entries(self) -> None:
         self.size = len(_END)
-        for entry in self._walk(self._path.resolve()):
-            self._entries.append(entry)
-            self.size += len(_header(entry)) + entry.size + len(_padding(entry))
-            if len(self._entries) > limits.MAX_ENTRIES:
-                raise ArtifactError(f"more than {limits.MAX_ENTRIES} files; {_ADVICE}")
-            try:
-                limits.check_size(self.size)
-            except ArtifactError as error:
-                raise ArtifactError(f"{error}; {_ADVICE}") from error
+        self._walk("")
         if not self._entries:
             raise ArtifactError("the directory is empty")
 
-    def _walk(self, root: Path, parent: str = "") -> Iterator[tarfile.TarInfo]:
-        for path in sorted((root / parent).iterdir(), key=os.fsencode):
-            name, info = parent + path.name, path.lstat()
-            is_directory = stat.S_ISDIR(info.st_mode)
-            ignores = self._patterns.ignores(name, is_directory=is_directory)
-            if ignores or path.name in _ALWAYS_IGNORED or name == IGNORE_FILE:
+    def _walk(self, parent: str) -> None:
+        directory = f"{self._root}/{parent}"
+        for base in sorted(os.listdir(directory), key=os.fsencode):
+            name, path = parent + base, directory + base
+            if base in _ALWAYS_IGNORED or name == IGNORE_FILE:
                 continue
-            if self._omits and not self._patterns.names(name, is_directory=is_directory):
-                if is_private := _identify(path) in self._private:
-                    self.omitted.append(name)
-                if is_private or os.path.lexists(path / "pyvenv.cfg"):
-                    self.has_omissions = True
-                    continue
-            yield _describe(root, name, info)
+            info = os.lstat(path)
+            is_directory = stat.S_ISDIR(info.st_mode)
+            if self._patterns.ignores(name, is_directory=is_directory):
+                continue
+            if self._omits and self._omit(name, path, info):
+                continue
+            self._add(_describe(self._root, name, info))
             if is_directory:
-                yield from self._walk(root, f"{name}/")
+                self._walk(f"{name}/")
+
+    def _omit(self, name: str, path: str, info: os.stat_result) -> bool:
+        """Record a private file or a virtual environment, and return whether to leave it out."""
+        if stat.S_ISREG(info.st_mode):
+            is_private, is_environment = (info.st_dev, info.st_ino) in self._private, False
+        else:
+            is_private = stat.S_ISLNK(info.st_mode) and _identify(path) in self._private
+            is_environment = os.path.lexists(f"{path}/pyvenv.cfg")
+        if not (is_private or is_environment):
+            return False
+        if self._patterns.names(name, is_directory=stat.S_ISDIR(info.st_mode)):
+            return False
+        if is_private:
+            self.omitted.append(name)
+        self.has_omissions = True
+        return True
+
+    def _add(self, entry: _Entry) -> None:
+        self._entries.append(entry)
+        self.size += _packed_size(entry)
+        if len(self._entries) > limits.MAX_ENTRIES:
+            raise ArtifactError(f"more than {limits.MAX_ENTRIES} files; {_ADVICE}")
+        try:
+            limits.check_size(self.size)
+        except ArtifactError as error:
+            raise ArtifactError(f"{error}; {_ADVICE}") from error
 
     def _archive(self) -> Iterator[bytes]:
         for entry in self._entries:
             yield _header(entry)
-            if entry.isfile():
-                yield from _read(self._path / entry.name, entry.size)
-                yield _padding(entry)
+            if entry.kind == _FILE:
+                yield from _read(f"{self._root}/{entry.name}", entry.size)
+                yield _padding(entry.size)
         yield _END
 
 
-def _identify(path: Path) -> tuple[int, int] | None:
+def _identify(path: Path | str) -> tuple[int, int] | None:
     """Return what a file has in common with all links to it, or None if there is no such file."""
     try:
-        info = path.stat()
+        info = os.stat(path)
     except (OSError, ValueError):
         return None
     return None if stat.S_ISDIR(info.st_mode) else (info.st_dev, info.st_ino)
@@ -161,44 +193,79 @@ def _is_database(path: Path) -> bool:
         return file.read(len(_SQLITE_HEADER)) == _SQLITE_HEADER
 
 
-def _header(entry: tarfile.TarInfo) -> bytes:
-    return entry.tobuf(tarfile.GNU_FORMAT, "utf-8", "surrogateescape")
+def _header(entry: _Entry) -> bytes:
+    """Return the same header as `tarfile` in GNU format, which takes ten times as long."""
+    name, target = _encode(entry.name), _encode(entry.target)
+    if entry.kind == _DIRECTORY:
+        name += b"/"
+    block = _block(name, entry.kind, entry.mode, entry.size, target)
+    return _long_text(_LONG_TARGET, target) + _long_text(_LONG_NAME, name) + block
 
 
-def _padding(entry: tarfile.TarInfo) -> bytes:
-    return bytes(-entry.size % tarfile.BLOCKSIZE)
+def _long_text(kind: bytes, text: bytes) -> bytes:
+    """Return the blocks that precede a header if the text does not fit into it."""
+    if len(text) <= _NAME_BYTES:
+        return b""
+    size = len(text) + 1
+    return _block(b"././@LongLink", kind, 0, size, b"") + text + b"\0" + _padding(size)
 
 
-def _read(path: Path, size: int) -> Iterator[bytes]:
-    with path.open("rb") as file:
-        while size > 0 and (data := file.read(limits.CHUNK_BYTES)):
+def _block(name: bytes, kind: bytes, mode: int, size: int, target: bytes) -> bytes:
+    owner, time, checksum = b"0" * 7, b"0" * 11, b" " * 8
+    numbers = b"%07o" % mode, owner, owner, b"%011o" % size, time, checksum
+    block = bytearray(_HEADER.pack(name, *numbers, kind, target, b"ustar  "))
+    block[_CHECKSUM] = b"%06o\0" % sum(block.translate(None, b"\0"))
+    return bytes(block)
+
+
+def _packed_size(entry: _Entry) -> int:
+    is_short = not entry.target and len(_encode(entry.name)) < _NAME_BYTES
+    header_size = _BLOCK_BYTES if is_short else len(_header(entry))
+    return header_size + entry.size + -entry.size % _BLOCK_BYTES
+
+
+def _encode(text: str) -> bytes:
+    return text.encode("utf-8", "surrogateescape")
+
+
+def _padding(size: int) -> bytes:
+    return bytes(-size % _BLOCK_BYTES)
+
+
+def _read(path: str, size: int) -> Iterator[bytes]:
+    file = os.open(path, os.O_RDONLY)
+    try:
+        while size >= 0 and (data := os.read(file, min(size + 1, limits.CHUNK_BYTES))):
             size -= len(data)
             yield data
-        if size or file.read(1):
-            raise ArtifactError(f"{path} changed while it was being read; try again")
+    finally:
+        os.close(file)
+    if size:
+        raise ArtifactError(f"{path} changed while it was being read; try again")
 
 
-def _describe(root: Path, name: str, info: os.stat_result) -> tarfile.TarInfo:
-    entry = tarfile.TarInfo(name)
-    entry.mode = 0o755 if info.st_mode & stat.S_IXUSR else 0o644
+def _describe(root: Path, name: str, info: os.stat_result) -> _Entry:
+    mode = 0o755 if info.st_mode & stat.S_IXUSR else 0o644
     if not info.st_mode & stat.S_IROTH:
-        entry.mode &= 0o700
+        mode &= 0o700
     if stat.S_ISREG(info.st_mode):
-        entry.size = info.st_size
-    elif stat.S_ISDIR(info.st_mode):
-        entry.type = tarfile.DIRTYPE
-    elif stat.S_ISLNK(info.st_mode):
-        entry.type, entry.linkname = tarfile.SYMTYPE, os.readlink(root / name)  # noqa: PTH115 - verbatim
-        target = Path(os.path.realpath(root / name))
-        if not target.is_relative_to(root):
-            raise ArtifactError(
-                f"the link {name} points outside the directory, to {target}; {_ADVICE}"
-            )
-        if entry.linkname.startswith("/"):
-            raise ArtifactError(
-                f"the link {name} has the absolute target {entry.linkname}, which differs on a"
-                f" node; make it relative, or {_ADVICE}"
-            )
-    else:
-        raise ArtifactError(f"{name} is not a file, a directory or a link; {_ADVICE}")
-    return entry
+        return _Entry(name, _FILE, mode, info.st_size, "")
+    if stat.S_ISDIR(info.st_mode):
+        return _Entry(name, _DIRECTORY, mode, 0, "")
+    if stat.S_ISLNK(info.st_mode):
+        return _Entry(name, _LINK, mode, 0, _read_link(root, name))
+    raise ArtifactError(f"{name} is not a file, a directory or a link; {_ADVICE}")
+
+
+def _read_link(root: Path, name: str) -> str:
+    target, resolved = os.readlink(root / name), Path(os.path.realpath(root / name))
+    if not resolved.is_relative_to(root):
+        raise ArtifactError(
+            f"the link {name} points outside the directory, to {resolved}; {_ADVICE}"
+        )
+    if target.startswith("/"):
+        raise ArtifactError(
+            f"the link {name} has the absolute target {target}, which differs on a"
+            f" node; make it relative, or {_ADVICE}"
+        )
+    return target

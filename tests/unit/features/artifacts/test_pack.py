@@ -69,6 +69,25 @@ def test_checksum_is_the_same_as_in_earlier_releases(tmp_path):
     assert "345b24e81491a26a" == hashlib.sha256(pack(tmp_path)).hexdigest()[:16]
 
 
+@pytest.mark.parametrize("length", [1, 98, 99, 100, 101, 255])
+def test_headers_are_those_of_tarfile(tmp_path, length):
+    """Versions before 0.9.0 used it, and a different byte would cause a new release."""
+    write(tmp_path, f"{'d' * length}/{'x' * 254}/y", "é" * (length // 2) + "e", mode=0o700)
+    (tmp_path / ("\udcff" * length)).write_bytes(bytes(512 * length))
+    (tmp_path / ("l" * length)).symlink_to("t" * length)
+    content, expected = pack(tmp_path), io.BytesIO()
+    with (
+        tarfile.open(fileobj=io.BytesIO(content)) as archive,
+        tarfile.open(fileobj=expected, mode="w", format=tarfile.GNU_FORMAT) as copy,
+    ):
+        for member in archive:
+            info = tarfile.TarInfo(member.name)
+            info.type, info.mode = member.type, member.mode
+            info.size, info.linkname = member.size, member.linkname
+            copy.addfile(info, archive.extractfile(member) if member.isfile() else None)
+        assert expected.getvalue() + bytes(1024) == content
+
+
 def git(root: Path, *args: str) -> str:
     if shutil.which("git") is None:
         pytest.skip("not installed: git")
