@@ -5,6 +5,8 @@ created last, after all files and directories, so nothing is ever written throug
 must keep other users out of the directory until unpacking has finished.
 """
 
+# ruff: noqa: PTH101, PTH102, PTH108 - pathlib takes longer than the system calls
+
 import bz2
 import contextlib
 import errno
@@ -17,7 +19,7 @@ import sys
 import tarfile
 import zipfile
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import IO, Any, Final
 
@@ -44,6 +46,9 @@ _CONFLICTS: Final = frozenset({errno.EEXIST, errno.EISDIR, errno.ENOTDIR})
 _END_BLOCK: Final = bytes(tarfile.BLOCKSIZE)
 _FILE_MODE: Final = 0o644
 _DIRECTORY_MODE: Final = 0o755
+_CREATE_FLAGS: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL
+_DISK_BLOCK_BYTES: Final = 4096
+_SPACE_CHECK_BYTES: Final = 1 << 20
 _MAX_PATH_BYTES: Final = 2048
 _MAX_DEPTH: Final = 128
 _MAX_QUOTED_CHARS: Final = 200
@@ -114,9 +119,14 @@ def _unpack_plain(file: IO[bytes], kind: Format, name: str, tree: "_Tree") -> No
         _read_to_end(file)
         _unpack_zip(file, tree)
     else:
-        tree.add_file(name, file, 0, _DIRECTORY_MODE)
+        tree.add_file(name, _chunks(file), 0, _DIRECTORY_MODE)
         if kind is Format.RUNNABLE_ZIP:
             _open_zip(file).close()
+
+
+def _chunks(stream: IO[bytes]) -> Iterator[bytes]:
+    while data := stream.read(limits.CHUNK_BYTES):
+        yield data
 
 
 def _read_to_end(stream: IO[bytes]) -> None:
@@ -163,12 +173,26 @@ def _unpack_tar(file: IO[bytes], tree: "_Tree") -> None:
                 tree.add_symlink(entry.name, entry.linkname)
             elif entry.islnk():
                 tree.add_hard_link(entry.name, entry.linkname)
-            elif entry.isfile() and (content := archive.extractfile(entry)):
+            elif entry.isfile():
+                content = _tar_content(archive, entry)
                 tree.add_file(entry.name, content, entry.size, entry.mode, entry.mtime)
             else:
                 raise _entry_error(entry.name, "is a device or another special file")
         stream.check_end(archive.offset)
     _read_to_end(file)
+
+
+def _tar_content(archive: Any, entry: tarfile.TarInfo) -> Iterator[bytes]:
+    """Yield the content of the entry that was just read. `extractfile` is slow for small ones."""
+    if entry.issparse():
+        yield from _chunks(archive.extractfile(entry))
+        return
+    remaining = entry.size
+    while remaining > 0:
+        if not (data := archive.fileobj.read(min(remaining, limits.CHUNK_BYTES))):
+            raise tarfile.ReadError("unexpected end of data")
+        remaining -= len(data)
+        yield data
 
 
 def _open_zip(file: IO[bytes]) -> zipfile.ZipFile:
@@ -191,7 +215,7 @@ def _unpack_zip(file: IO[bytes], tree: "_Tree") -> None:
                 if stat.S_ISLNK(mode):
                     tree.add_symlink(name, os.fsdecode(content.read(_MAX_PATH_BYTES + 1)))
                 else:
-                    tree.add_file(name, content, entry.file_size, mode or _FILE_MODE)
+                    tree.add_file(name, _chunks(content), entry.file_size, mode or _FILE_MODE)
 
 
 def _entry_error(name: str, problem: str) -> ArtifactError:
@@ -212,35 +236,39 @@ class _Tree:
         self._owner = owner
         self._report = report
         self._symlinks: dict[str, str] = {}
+        self._directories = {""}
         self._entries = 0
+        self._unchecked_bytes = _SPACE_CHECK_BYTES
         self._bytes = 0
 
     def add_directory(self, name: str, mode: int) -> None:
-        with self._entry(name) as path:
-            if path != self._root:
-                self._make_directory(path)
-                path.chmod(mode & _DIRECTORY_MODE | stat.S_IRWXU)
+        with self._entry(name) as relative:
+            if relative:
+                self._make_directory(relative)
+                os.chmod(f"{self._root}/{relative}", mode & _DIRECTORY_MODE | stat.S_IRWXU)
 
     def add_file(
-        self, name: str, content: IO[bytes], size: int, mode: int, mtime: float = 0
+        self, name: str, content: Iterable[bytes], size: int, mode: int, mtime: float = 0
     ) -> None:
         """Write a file. `size` is 0 if it is unknown."""
-        _check_unpacked_size(self._bytes + size)
-        limits.check_space(self._root.parent, size)
-        with self._entry(name) as path:
-            path.unlink(missing_ok=True)  # as in tar, a later entry replaces an earlier one
-            with path.open("xb") as file:
-                os.fchown(file.fileno(), *self._owner)
-                os.fchmod(file.fileno(), mode & _DIRECTORY_MODE | stat.S_IRUSR)
-                while data := content.read(limits.CHUNK_BYTES):
+        self._check_room(size)
+        with self._entry(name) as relative:
+            file = _create(f"{self._root}/{relative}")
+            try:
+                os.fchown(file, *self._owner)
+                os.fchmod(file, mode & _DIRECTORY_MODE | stat.S_IRUSR)
+                for data in content:
                     if not size:
-                        _check_unpacked_size(self._bytes + len(data))
-                        limits.check_space(self._root.parent, len(data))
-                    file.write(data)
+                        self._check_room(len(data))
+                    written = 0
+                    while written < len(data):
+                        written += os.write(file, data[written:])
                     self._bytes += len(data)
                     self._report(self._bytes)
-            if 0 < mtime < _MAX_MTIME:
-                os.utime(path, (mtime, mtime))
+                if 0 < mtime < _MAX_MTIME:
+                    os.utime(file, (mtime, mtime))
+            finally:
+                os.close(file)
 
     def add_hard_link(self, name: str, target: str) -> None:
         parts = _split(target)
@@ -249,8 +277,8 @@ class _Tree:
         if (symlink_target := self._symlinks.get("/".join(parts))) is not None:
             self.add_symlink(name, symlink_target)
             return
-        with self._entry(name) as path:
-            original = self._root.joinpath(*parts)
+        with self._entry(name) as relative:
+            path, original = self._root / relative, self._root.joinpath(*parts)
             if not original.is_file():
                 raise _entry_error(name, "is a hard link to a file that is not in the archive")
             if original != path:
@@ -260,8 +288,8 @@ class _Tree:
     def add_symlink(self, name: str, target: str) -> None:
         if not 0 < len(os.fsencode(target)) <= _MAX_PATH_BYTES:
             raise _entry_error(name, "is a link whose target is empty or too long")
-        with self._entry(name) as path:
-            self._symlinks[str(path.relative_to(self._root))] = target
+        with self._entry(name) as relative:
+            self._symlinks[relative] = target
 
     def create_links(self) -> None:
         """Create the symbolic links. Their parents already exist, so none can replace a parent."""
@@ -277,38 +305,54 @@ class _Tree:
                 raise _entry_error(name, "is a link that points outside the directory")
 
     @contextlib.contextmanager
-    def _entry(self, name: str) -> Iterator[Path]:
-        """Validate an entry's name, create its parents and yield its path."""
+    def _entry(self, name: str) -> Iterator[str]:
+        """Validate an entry's name, create its parents and yield its path below the root."""
         parts = _split(name)
         if parts is None:
             raise _entry_error(name, "is outside the directory")
         if len(parts) > _MAX_DEPTH or len(os.fsencode(name)) > _MAX_PATH_BYTES:
             raise _entry_error(name, "has a path that is too long")
         self._count_entry()
-        path = self._root.joinpath(*parts)
         try:
-            if parts:
-                self._make_directory(path.parent)
-            yield path
+            self._make_directory("/".join(parts[:-1]))
+            yield "/".join(parts)
         except OSError as error:
             if error.errno in _CONFLICTS:
                 raise _entry_error(name, "conflicts with an earlier entry") from error
             raise
 
-    def _make_directory(self, path: Path) -> None:
-        if path.is_dir():
+    def _make_directory(self, relative: str) -> None:
+        if relative in self._directories:  # No entry can replace a directory.
             return
-        if not path.parent.is_dir():
+        if (parent := relative.rpartition("/")[0]) not in self._directories:
             self._count_entry()
-            self._make_directory(path.parent)
-        path.mkdir()
-        path.chmod(_DIRECTORY_MODE)
+            self._make_directory(parent)
+        path = f"{self._root}/{relative}"
+        os.mkdir(path)
+        os.chmod(path, _DIRECTORY_MODE)
         os.lchown(path, *self._owner)
+        self._directories.add(relative)
+
+    def _check_room(self, size: int) -> None:
+        """Check the limits before a write. Small ones share a check of the free space."""
+        _check_unpacked_size(self._bytes + size)
+        self._unchecked_bytes += size + _DISK_BLOCK_BYTES
+        if self._unchecked_bytes > _SPACE_CHECK_BYTES:
+            limits.check_space(self._root.parent, size)
+            self._unchecked_bytes = 0
 
     def _count_entry(self) -> None:
         self._entries += 1
         if self._entries > limits.MAX_ENTRIES:
             raise ArtifactError(f"has more than the limit of {limits.MAX_ENTRIES} files")
+
+
+def _create(path: str) -> int:
+    try:
+        return os.open(path, _CREATE_FLAGS, _FILE_MODE)
+    except FileExistsError:
+        os.unlink(path)  # as in tar, a later entry replaces an earlier one
+        return os.open(path, _CREATE_FLAGS, _FILE_MODE)
 
 
 def entry_name(entry: zipfile.ZipInfo) -> str:

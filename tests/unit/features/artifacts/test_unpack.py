@@ -6,6 +6,7 @@ import gzip
 import io
 import lzma
 import os
+import shutil
 import stat
 import struct
 import subprocess
@@ -14,6 +15,7 @@ import tempfile
 import zipfile
 import zlib
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -117,6 +119,35 @@ def test_gnu_tar_with_a_hard_link_to_a_symbolic_link(tmp_path, flags):
     command = f"echo x >a; ln -s a b; ln -P b c; tar {flags} -c a b c"
     root = extract(tmp_path, subprocess.check_output(command, shell=True, cwd=tmp_path))
     assert (Path("a"), Path("a")) == ((root / "b").readlink(), (root / "c").readlink())
+
+
+@pytest.mark.parametrize("tar_format", ["gnu", "pax"])
+def test_sparse_file(tmp_path, tar_format):
+    command = f"truncate -s 1M a; echo x >>a; echo y >b; tar --format={tar_format} -Sc a b"
+    root = extract(tmp_path, subprocess.check_output(command, shell=True, cwd=tmp_path))
+    assert bytes(1 << 20) + b"x\n" == (root / "a").read_bytes()
+    assert "y\n" == (root / "b").read_text()
+
+
+def test_later_entry_replaces_a_file_but_not_its_hard_link(tmp_path):
+    root = extract(tmp_path, tar_of({"a": b"old"}, entry("b", HARD_LINK, "a"), {"a": b"new"}))
+    assert ("new", "old") == ((root / "a").read_text(), (root / "b").read_text())
+
+
+def test_short_writes_are_completed(tmp_path, monkeypatch):
+    write = os.write
+    monkeypatch.setattr(os, "write", lambda file, data: write(file, data[:1000]))
+    assert FILES["data"] == (extract(tmp_path, tar_of(FILES)) / "data").read_bytes()
+
+
+def test_small_files_do_not_use_up_the_reserved_space(tmp_path, monkeypatch):
+    def disk_usage(_):
+        files = len(list((tmp_path / "root").iterdir()))
+        return SimpleNamespace(free=limits.RESERVED_BYTES + 4096 * (10 - files))
+
+    monkeypatch.setattr(shutil, "disk_usage", disk_usage)
+    with pytest.raises(limits.NoSpaceError):
+        extract(tmp_path, tar_of({str(number): b"x" for number in range(300)}))
 
 
 def test_tar_is_rejected_wherever_it_is_cut_or_a_header_is_damaged(tmp_path_factory):
