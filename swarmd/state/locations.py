@@ -32,6 +32,11 @@ def personal() -> Locations:
     return Locations(state_dir, f"{state_dir}/swarmd.sock", config)
 
 
+def cache_directory() -> str:
+    """Return the directory of this user's files that only save time."""
+    return _xdg_directory("XDG_CACHE_HOME", "~/.cache")
+
+
 def default() -> Locations:
     if os.geteuid() == 0:
         return SYSTEM

@@ -197,7 +197,7 @@ class _Package:
     async def pin(self, spec: api.ServiceSpec, unchanged: Iterable[api.ServiceSpec]) -> None:
         """Keep a stored spec's artifact if it has these files. Otherwise refuse likely secrets."""
         for stored in unchanged:
-            if await self._keep(options.of_service(stored).artifact):
+            if await self._keep(stored):
                 spec.CopyFrom(artifacts.with_artifact_of(spec, stored))
                 return
         local, pinned = await self._pack(omits=True)
@@ -206,9 +206,11 @@ class _Package:
         await self._store(local, pinned)
         artifacts.set_artifact(spec, pinned, json.dumps(local.omitted) if local.omitted else "")
 
-    async def _keep(self, old: Source | None) -> bool:
+    async def _keep(self, stored: api.ServiceSpec) -> bool:
+        old = options.of_service(stored).artifact
         local, pinned = await self._pack(omits=True)
-        if pinned != old and local.has_omissions:  # Versions before 0.9.0 omitted nothing.
+        may_be_complete = OMITTED_FILES not in stored.annotations.labels  # as before 0.9.0
+        if pinned != old and local.has_omissions and may_be_complete:
             with suppress(limits.ArtifactError, OSError):  # as for a virtual environment's links
                 local, pinned = await self._pack(omits=False)
         if pinned == old:
@@ -222,14 +224,27 @@ class _Package:
             local = await asyncio.to_thread(
                 LocalArtifact, self._path, self._private_files, omits=omits
             )
-            content_hash = hashlib.sha256()
-            async for data in _read(local, f"Reading {self._name}"):
-                content_hash.update(data)
-            pinned = Source(f"{UPLOAD}{self._name}", content_hash.hexdigest(), self._directory)
+            pinned = Source(f"{UPLOAD}{self._name}", await self._hash(local), self._directory)
             self._versions[omits] = local, pinned
         return self._versions[omits]
 
+    async def _hash(self, local: "LocalArtifact") -> str:
+        """Return the digest, and read the files only if it is not in the cache."""
+        from swarmd.features.artifacts import digest_cache  # noqa: PLC0415 - deferred for startup time
+
+        if local.fingerprint and (digest := digest_cache.look_up(local.fingerprint)):
+            return digest
+        await asyncio.sleep(digest_cache.TICK_SECONDS)  # Any later write changes the fingerprint.
+        content_hash = hashlib.sha256()
+        async for data in _read(local, f"Reading {self._name}"):
+            content_hash.update(data)
+        if local.fingerprint and not local.has_changed:
+            digest_cache.remember(local.fingerprint, content_hash.hexdigest())
+        return content_hash.hexdigest()
+
     async def _store(self, local: "LocalArtifact", pinned: Source) -> None:
+        from swarmd.features.artifacts import digest_cache  # noqa: PLC0415 - deferred for startup time
+
         if pinned in self._stored:
             return
         self._stored.add(pinned)
@@ -240,7 +255,11 @@ class _Package:
         _check_digest(self._source, pinned.digest)
         found = await _find_upload(self._control, pinned.digest)
         if not found.exists and (self._uploads or found.needs_supply):
-            await _upload(self._control, local, self._name, pinned.digest)
+            try:
+                await _upload(self._control, local, self._name, pinned.digest)
+            except Exception:
+                digest_cache.forget(local.fingerprint)  # The manager may have refused the digest.
+                raise
 
 
 def _describe_ignored(paths: list[str], kind: str) -> str:

@@ -7,6 +7,7 @@ only whether a file is executable and whether it is private.
 # ruff: noqa: PTH115, PTH116, PTH208 - pathlib takes longer than the system calls for each file
 
 import functools
+import hashlib
 import os
 import re
 import stat
@@ -15,7 +16,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from swarmd.features.artifacts import formats, git_ignored, limits
+from swarmd.features.artifacts import digest_cache, formats, git_ignored, limits
 from swarmd.features.artifacts.ignore_patterns import Patterns
 from swarmd.features.artifacts.limits import ArtifactError
 
@@ -38,13 +39,17 @@ _HEADER: Final = struct.Struct("100s 8s 8s 8s 12s 12s 8s c 100s 255s")
 _CHECKSUM: Final = slice(148, 155)
 _FILE, _LINK, _DIRECTORY, _LONG_TARGET, _LONG_NAME = b"0", b"2", b"5", b"K", b"L"
 
+_Stamp = tuple[int, int, int, int]
+"""A file's device, inode, modification time and change time."""
+
 
 class _Entry(NamedTuple):
     name: str
     kind: bytes
     mode: int
-    size: int
-    target: str
+    size: int = 0
+    target: str = ""
+    stamp: _Stamp | None = None
 
 
 class LocalArtifact:
@@ -62,6 +67,9 @@ class LocalArtifact:
         self.omitted: list[str] = []
         """The private files that it leaves out."""
         self.has_omissions = False
+        self.has_changed = False
+        """Whether a file that was read no longer had the metadata with which it was listed."""
+        self._file: _Entry | None = None
         if path.is_dir():
             self._patterns = Patterns.read(path / IGNORE_FILE)
             self._list_entries()
@@ -70,8 +78,8 @@ class LocalArtifact:
 
     def chunks(self) -> Iterator[bytes]:
         """Yield the artifact's content."""
-        if not self._entries:
-            yield from _read(str(self._root), self.size)
+        if self._file:
+            yield from self._read(self._file)
             return
         buffer = bytearray()
         for part in self._archive():
@@ -80,6 +88,18 @@ class LocalArtifact:
                 yield bytes(buffer)
                 buffer.clear()
         yield bytes(buffer)
+
+    @functools.cached_property
+    def fingerprint(self) -> str:
+        """A hash of the listing, or "" if the content could change without changing that."""
+        entries = [self._file] if self._file else self._entries
+        by_device = {entry.stamp[0]: entry.name for entry in entries if entry.stamp}
+        if not digest_cache.has_reliable_times(self._root / name for name in by_device.values()):
+            return ""
+        listing = hashlib.sha256()
+        for name, kind, mode, size, target, stamp in entries:
+            listing.update(_encode(f"{name}\0{target}\0{kind[0]} {mode} {size} {stamp}\0"))
+        return listing.hexdigest()
 
     def ignored_by_git(self) -> list[str]:
         """Return the packed paths that Git ignores and that the ignore file does not confirm."""
@@ -109,6 +129,7 @@ class LocalArtifact:
         info = self._path.stat()
         if not stat.S_ISREG(info.st_mode):
             raise ArtifactError("not a regular file or a directory")
+        self._file = _describe(self._root, "", info)
         self.size = info.st_size
         limits.check_size(self.size)
         with self._path.open("rb") as file:
@@ -166,9 +187,28 @@ class LocalArtifact:
         for entry in self._entries:
             yield _header(entry)
             if entry.kind == _FILE:
-                yield from _read(f"{self._root}/{entry.name}", entry.size)
+                yield from self._read(entry)
                 yield _padding(entry.size)
         yield _END
+
+    def _read(self, entry: _Entry) -> Iterator[bytes]:
+        path, size = f"{self._root}/{entry.name}".removesuffix("/"), entry.size
+        file = os.open(path, os.O_RDONLY)
+        try:
+            while size > 0 and (data := os.read(file, min(size, limits.CHUNK_BYTES))):
+                size -= len(data)
+                yield data
+            info = os.fstat(file)
+        finally:
+            os.close(file)
+        if size or info.st_size != entry.size:
+            raise ArtifactError(f"{path} changed while it was being read; try again")
+        if _stamp(info) != entry.stamp:
+            self.has_changed = True
+
+
+def _stamp(info: os.stat_result) -> _Stamp:
+    return info.st_dev, info.st_ino, info.st_mtime_ns, info.st_ctime_ns
 
 
 def _identify(path: Path | str) -> tuple[int, int] | None:
@@ -232,26 +272,14 @@ def _padding(size: int) -> bytes:
     return bytes(-size % _BLOCK_BYTES)
 
 
-def _read(path: str, size: int) -> Iterator[bytes]:
-    file = os.open(path, os.O_RDONLY)
-    try:
-        while size >= 0 and (data := os.read(file, min(size + 1, limits.CHUNK_BYTES))):
-            size -= len(data)
-            yield data
-    finally:
-        os.close(file)
-    if size:
-        raise ArtifactError(f"{path} changed while it was being read; try again")
-
-
 def _describe(root: Path, name: str, info: os.stat_result) -> _Entry:
     mode = 0o755 if info.st_mode & stat.S_IXUSR else 0o644
     if not info.st_mode & stat.S_IROTH:
         mode &= 0o700
     if stat.S_ISREG(info.st_mode):
-        return _Entry(name, _FILE, mode, info.st_size, "")
+        return _Entry(name, _FILE, mode, info.st_size, "", _stamp(info))
     if stat.S_ISDIR(info.st_mode):
-        return _Entry(name, _DIRECTORY, mode, 0, "")
+        return _Entry(name, _DIRECTORY, mode)
     if stat.S_ISLNK(info.st_mode):
         return _Entry(name, _LINK, mode, 0, _read_link(root, name))
     raise ArtifactError(f"{name} is not a file, a directory or a link; {_ADVICE}")

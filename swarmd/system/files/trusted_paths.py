@@ -240,6 +240,8 @@ def _has_group_of_owner(directory: os.stat_result) -> bool:
 
 
 def _has_acl(path: str) -> bool:
+    if not hasattr(os, "getxattr"):  # swarmctl cannot find out on BSD
+        return True
     try:
         return bool(os.getxattr(path, "system.posix_acl_access"))
     except OSError as error:

@@ -11,7 +11,7 @@ from tests.support.paths import ROOT
 WITHOUT_LINUX = """
 import asyncio, errno, fcntl, importlib, os, re, resource, select, shutil, signal, socket, ssl
 import subprocess, sys, tarfile, tempfile, time
-import grpc
+import grpc, psutil
 
 LINUX = re.compile(
     r"O_(PATH|TMPFILE|NOATIME|DIRECT)$|.*pidfd|.*PIDFD|.*xattr|memfd_|MFD_|eventfd|splice|sched_"
