@@ -2,6 +2,7 @@
 
 import functools
 import os
+import re
 import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
@@ -12,7 +13,7 @@ from swarmd.features.artifacts.ignore_patterns import Patterns
 
 _GIT_FILE: Final = ".gitignore"
 _GIT_SECONDS: Final = 30.0
-_BUILD_OUTPUT: Final = frozenset({"node_modules", "vendor", "site-packages", "dist", "build"})
+_BUILD_OUTPUT: Final = re.compile(r"/(node_modules|vendor|site-packages|dist|build)/")
 """Directories that Git usually ignores, but that are shipped on purpose."""
 
 
@@ -23,12 +24,12 @@ def find(root: Path, files: Sequence[str], own: Patterns) -> dict[str, str]:
     """
     listed, top = _ask_git(root), git.find_top(root) or root
     is_ignored = _read_files(root, files, top) if listed is None else listed.__contains__
-    if "./" in (listed or ()) or all(any(map(is_ignored, _lineage(file))) for file in files):
+    sources = [file for file in files if not _BUILD_OUTPUT.search(f"/{file}")]
+    are_ignored = (any(map(is_ignored, _lineage(file))) for file in (*sources, *files))
+    if "./" in (listed or ()) or all(are_ignored):  # The sources usually decide this at once.
         is_ignored = _read_files(root, files, root)  # a build directory inside a repository
     found = {}
-    for file in files:
-        if not _BUILD_OUTPUT.isdisjoint(file.split("/")[:-1]):
-            continue
+    for file in sources:
         paths = list(_lineage(file))
         start = next((index for index, path in enumerate(paths) if is_ignored(path)), None)
         if start is not None and all(_decide(own, path) is not False for path in paths[start:]):

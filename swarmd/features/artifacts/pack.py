@@ -8,6 +8,7 @@ only whether a file is executable and whether it is private.
 
 import functools
 import hashlib
+import marshal
 import os
 import re
 import stat
@@ -32,6 +33,7 @@ _KEY: Final = re.compile(
 )
 _KEY_SUFFIXES: Final = (".key", ".p12", ".pfx", ".jks", ".keystore")  # These may have no header.
 _MAX_KEY_BYTES: Final = 64 << 10
+_MARSHAL_VERSION: Final = 2  # Later ones can encode equal values differently.
 _BLOCK_BYTES: Final = 512
 _END: Final = bytes(2 * _BLOCK_BYTES)
 _NAME_BYTES: Final = 100
@@ -96,10 +98,8 @@ class LocalArtifact:
         by_device = {entry.stamp[0]: entry.name for entry in entries if entry.stamp}
         if not digest_cache.has_reliable_times(self._root / name for name in by_device.values()):
             return ""
-        listing = hashlib.sha256()
-        for name, kind, mode, size, target, stamp in entries:
-            listing.update(_encode(f"{name}\0{target}\0{kind[0]} {mode} {size} {stamp}\0"))
-        return listing.hexdigest()
+        listing = marshal.dumps(list(map(tuple, entries)), _MARSHAL_VERSION)
+        return hashlib.sha256(listing).hexdigest()
 
     def ignored_by_git(self) -> list[str]:
         """Return the packed paths that Git ignores and that the ignore file does not confirm."""
