@@ -33,6 +33,7 @@ from bench.harness.figures import Figure, show
 from tests.support.nodes.cluster import RealNode
 
 _POLL_SECONDS: Final = 0.02
+_UNCHANGED_PER_RUN: Final = 3
 _PACKAGE_FILES: Final = 40
 _PACKAGE_DIRECTORIES: Final = ("", "lib", "lib/internal", "dist/esm")
 _COMPOSE_FILE: Final = """\
@@ -108,8 +109,9 @@ def _measure_time(files: int, runs: int) -> Iterator[Figure]:
         unchanged, unchanged_copies, changed, changed_copies = [], [], [], []
         for run in range(runs):
             previous = node.root / f"copy-{run}"
-            unchanged.append(deploy().seconds)
-            unchanged_copies.append(rsync(previous).seconds)
+            for _ in range(_UNCHANGED_PER_RUN):
+                unchanged.append(deploy().seconds)
+                unchanged_copies.append(rsync(previous).seconds)
             (project / "app/server.js").write_text("changed\n" * (run + 1))
             changed.append(deploy().cpu_seconds)
             copy = rsync(f"--link-dest={previous}", node.root / f"copy-{run + 1}")
@@ -176,7 +178,7 @@ def _measure_memory(megabytes: int) -> None:
 
 @click.command()
 @click.option("--files", multiple=True, default=(4000, 40_000), help="Size of the project.")
-@click.option("--runs", default=3, show_default=True, help="Runs to take the median of.")
+@click.option("--runs", default=2, show_default=True, help="Changes to take the median of.")
 @click.option("--memory", multiple=True, type=int, help="Measure the memory for so many MB.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON instead of a table.")
 def main(files: tuple[int, ...], runs: int, memory: tuple[int, ...], as_json: bool) -> None:
