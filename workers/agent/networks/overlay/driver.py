@@ -78,6 +78,7 @@ class OverlayDriver:
         self._has_proxy = False
         self._filtered: frozenset[str] = frozenset()  # the networks whose rules are installed
         self._reconciling = asyncio.Lock()
+        self._filter_requests = self._served_requests = 0
         self._saved = SavedNode(node_id, host.file(path, waits=False))
         self._docker_firewall = host.docker_firewall(clock)
         self._keeper = host.connection_keeper
@@ -208,11 +209,16 @@ class OverlayDriver:
         service = self._view.value.services.get(task.service_id)
         if not (is_private(task) or is_isolated(task) or task_rules(task, service)):
             return  # its restart must not wait for a reconciliation
+        request = self._filter_requests = self._filter_requests + 1
         try:
             async with self._reconciling:
+                if request <= self._served_requests:
+                    return  # a pass that began after this call has covered all tasks
+                requests = self._filter_requests
                 await self._restrict_ports()
                 if self._policy.networks:
                     await self._apply_filter()
+                self._served_requests = requests
         except (SwarmError, OSError) as error:
             raise TemporaryError(f"failed to install network isolation rules: {error}") from error
 

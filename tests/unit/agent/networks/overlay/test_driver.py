@@ -221,6 +221,32 @@ async def test_container_waits_for_its_isolation_rules(make_driver):
     overlay.require_isolation(WEB)
 
 
+@pytest.mark.parametrize("shared_error", [None, CommandError("syntax error")])
+async def test_starting_processes_share_a_later_update_of_the_filter(
+    make_driver, monkeypatch, shared_error
+):
+    monkeypatch.setattr(driver, "is_isolated", lambda _: True)
+    overlay, active, updates = make_driver(FakeKernel()), [WEB], []
+    await overlay.configure(NODE)
+    overlay._active_tasks = lambda: active
+    await overlay._loop._run_pass()
+
+    async def apply(policy, tasks) -> None:
+        updates.append(len(tasks))
+        await asyncio.sleep(0)
+        if shared_error and len(updates) == 2:
+            raise shared_error
+
+    async def start() -> None:
+        active.append(WEB)
+        await overlay.update_filter(WEB)
+
+    overlay._filter.apply = apply
+    results = await asyncio.gather(*(start() for _ in range(9)), return_exceptions=True)
+    assert ([2, 10, 10] if shared_error else [2, 10]) == updates
+    assert bool(shared_error) == sum(isinstance(item, TemporaryError) for item in results)
+
+
 async def test_failed_inspection_is_reported_before_any_network_exists(make_driver):
     async def fail():
         raise CommandError("cannot run ip")
