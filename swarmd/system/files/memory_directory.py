@@ -11,6 +11,7 @@ import pwd
 import stat
 import tempfile
 from collections.abc import Sequence
+from functools import cached_property
 from pathlib import Path
 from typing import Final
 
@@ -32,13 +33,16 @@ class MemoryDirectory:
 
     def existing(self) -> list[Path]:
         """Return the existing directories. There may be several if one became unusable."""
-        paths: list[Path] = []
-        for parent in self._parents:
-            fallbacks = sorted(parent.glob(f"{self._name}.*"))
-            paths += [
-                path for path in (parent / self._name, *fallbacks) if _is_owned_directory(path)
-            ]
-        return paths
+        return list(filter(_is_owned_directory, self._candidates))
+
+    @cached_property
+    def _candidates(self) -> list[Path]:
+        """The paths to check. The parents are listed again only after `_make` has added one."""
+        return [
+            path
+            for parent in self._parents
+            for path in (parent / self._name, *sorted(parent.glob(f"{self._name}.*")))
+        ]
 
     def create(self) -> Path:
         """Return the directory, creating it if needed. Raise NoTmpfsError or OSError."""
@@ -62,7 +66,8 @@ class MemoryDirectory:
         try:
             path.mkdir(mode=_PRIVATE_MODE)
         except FileExistsError:
-            return Path(tempfile.mkdtemp(prefix=f"{self._name}.", dir=parent))
+            path = Path(tempfile.mkdtemp(prefix=f"{self._name}.", dir=parent))
+            del self._candidates
         return path
 
 

@@ -140,6 +140,14 @@ def test_fallback_directory_is_used_if_the_name_is_taken(store, tmpfs, tmp_path_
     assert [taken] == list(tmpfs.iterdir())
 
 
+def test_parents_are_not_listed_for_each_task(store, monkeypatch):
+    store.write("earlier", [FILE], ACCOUNT)
+    monkeypatch.delattr(Path, "glob")
+    store.write("t", [FILE], ACCOUNT)
+    store.discard("earlier")
+    assert {"t"} == store.task_ids()
+
+
 def test_reserved_directory_is_not_removed(store):
     store.write("earlier", [FILE], ACCOUNT)
     directory = store.directory("t")
