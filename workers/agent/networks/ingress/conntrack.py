@@ -116,17 +116,26 @@ def delete_misdirected(vips: Collection[VirtualIP]) -> None:
             for target in targets[entry.original_address]
         )
 
+    is_filtered = len(targets) <= _MAX_FILTERED_DUMPS and _has_many_entries()
     with _connect() as connection:
-        for address in list(targets) if len(targets) <= _MAX_FILTERED_DUMPS else [""]:
+        for address in list(targets) if is_filtered else [""]:
             for entry in list(filter(is_misdirected, _list_entries(connection, original=address))):
                 _delete(connection, entry)
 
 
 def free_expired() -> None:
     """Free the expired entries, which otherwise count towards the limit for up to a minute."""
-    if int(_COUNT.read_text()) > _FEW_ENTRIES:
+    if _has_many_entries():
         with _connect() as connection:
             list(_list_entries(connection, _UNUSED_ADDRESS))  # Even an empty dump frees them.
+
+
+def _has_many_entries() -> bool:
+    """Return whether parsing all entries costs more than a filtered walk of the kernel's table."""
+    try:
+        return int(_COUNT.read_text()) > _FEW_ENTRIES
+    except OSError:  # A container may hide the count.
+        return True
 
 
 def _can_move(entry: Entry) -> bool:
