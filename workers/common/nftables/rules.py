@@ -94,15 +94,20 @@ class TableEvents:
         for kind, payload in parse_messages(data):
             if kind >> 8 != NFTABLES:
                 continue
-            attributes = parse_attributes(payload[FAMILY_LENGTH:])
             if kind & 0xFF != _GENERATION:
-                name = attributes.get(_NAME, b"").rstrip(b"\0")
-                self._is_touched |= (payload[0], name) == self._table
+                self._is_touched = self._is_touched or self._names_table(payload)
             elif self._is_touched:
                 self._is_touched = False
+                attributes = parse_attributes(payload[FAMILY_LENGTH:])
                 program = attributes.get(_PROGRAM, b"").rstrip(b"\0").decode(errors="replace")
                 writers.append(f"{program} (process {int.from_bytes(attributes.get(_PID, b''))})")
         return writers
+
+    def _names_table(self, payload: bytes) -> bool:
+        family, name = self._table
+        if payload[0] != family or name not in payload:  # Every table receives each rule's event.
+            return False
+        return parse_attributes(payload[FAMILY_LENGTH:]).get(_NAME, b"").rstrip(b"\0") == name
 
 
 class ManagedTable:
