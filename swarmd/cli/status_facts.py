@@ -35,7 +35,7 @@ from swarmd.ctl.json_messages import ServiceState
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.features.nginx_program import find_listening_master
 from swarmd.features.task_usage import Usage, UsageReader
-from swarmd.rpc.channel import dial_control
+from swarmd.rpc.control_socket import dial_control
 from swarmd.rules.display import absences
 from swarmd.rules.lifecycle import breakers
 from swarmd.state.state_dir import StateDir
