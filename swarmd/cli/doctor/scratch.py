@@ -69,6 +69,8 @@ def _probe(
         if task:
             _add_bridge(task)
         load_rules()
+        # The kernel can take a second to activate a new link, unless the link is queried.
+        _ip(*(f"link show dev {name}" for _, name in socket.if_nameindex()))
         server.bind((task, sample.TARGET_PORT) if task else (path.local, port))
         return _reaches(client, server, (path.local, port))
 
