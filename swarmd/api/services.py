@@ -95,6 +95,12 @@ def updates_all_at_once(service: api.Service) -> bool:
     return is_current and not rolling_back(service)
 
 
+def restarts_routinely(service: api.Service) -> bool:
+    """Return whether the current update only restarts a release that was working."""
+    is_current = 0 < service.routine_restart_version == service.spec_version.index
+    return is_current and service.update_status.state in (_State.UNKNOWN, _State.UPDATING)
+
+
 def next_spec_version(service: api.Service) -> int:
     """Return the version for a new spec, which is the service's own version unless that is taken.
 

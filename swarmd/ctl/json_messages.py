@@ -50,6 +50,7 @@ class Service(Message):
     origin: Origin = Origin()
     amended_version: int = 0
     all_at_once_version: int = 0
+    routine_restart_version: int = 0
     _nested = dict(meta=Meta, spec=ServiceSpec, previous_spec=ServiceSpec, spec_version=Version, previous_spec_version=Version, origin=Origin)
 
 
@@ -263,6 +264,7 @@ class Member(Message):
     is_migration: bool = False
     builds: Sequence[str] = ()
     image_id: str = ""
+    is_routine: bool = False
 
 
 class DeploymentFailure(Message):

@@ -141,6 +141,7 @@ class Deployment(_message.Message):
         IS_MIGRATION_FIELD_NUMBER: _builtins.int
         BUILDS_FIELD_NUMBER: _builtins.int
         IMAGE_ID_FIELD_NUMBER: _builtins.int
+        IS_ROUTINE_FIELD_NUMBER: _builtins.int
         name: _builtins.str
         service_id: _builtins.str
         change: Global___Deployment.Change.ValueType
@@ -167,6 +168,8 @@ class Deployment(_message.Message):
         """Whether another service of the files waits for its completion."""
         image_id: _builtins.str
         """The local build that its staged spec records."""
+        is_routine: _builtins.bool
+        """Set if it restarts a release that was working, which has a shorter watch."""
         @_builtins.property
         def declared(self) -> _objects_pb2.Service.Scale:
             """What the stack file declares, which a manual stop or start may override."""
@@ -211,10 +214,11 @@ class Deployment(_message.Message):
             is_migration: _builtins.bool = ...,
             builds: _abc.Iterable[_builtins.str] | None = ...,
             image_id: _builtins.str = ...,
+            is_routine: _builtins.bool = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _typing.Literal["declared", b"declared", "replica", b"replica"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["all_at_once", b"all_at_once", "builds", b"builds", "change", b"change", "declared", b"declared", "down", b"down", "halted", b"halted", "image_id", b"image_id", "is_migration", b"is_migration", "is_named", b"is_named", "name", b"name", "pending", b"pending", "remark", b"remark", "replica", b"replica", "revision", b"revision", "run", b"run", "service_id", b"service_id", "slots", b"slots", "spec_version", b"spec_version", "staged", b"staged", "step", b"step", "stopped", b"stopped"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["all_at_once", b"all_at_once", "builds", b"builds", "change", b"change", "declared", b"declared", "down", b"down", "halted", b"halted", "image_id", b"image_id", "is_migration", b"is_migration", "is_named", b"is_named", "is_routine", b"is_routine", "name", b"name", "pending", b"pending", "remark", b"remark", "replica", b"replica", "revision", b"revision", "run", b"run", "service_id", b"service_id", "slots", b"slots", "spec_version", b"spec_version", "staged", b"staged", "step", b"step", "stopped", b"stopped"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

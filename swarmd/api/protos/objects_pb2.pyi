@@ -886,6 +886,7 @@ class Service(_message.Message):
     ADOPTION_FIELD_NUMBER: _builtins.int
     BUILD_FIELD_NUMBER: _builtins.int
     RUNS_FIELD_NUMBER: _builtins.int
+    ROUTINE_RESTART_VERSION_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     pending_delete: _builtins.bool
     amended_version: _builtins.int
@@ -894,6 +895,8 @@ class Service(_message.Message):
     """
     all_at_once_version: _builtins.int
     """The last spec version whose update was requested with `all_at_once`."""
+    routine_restart_version: _builtins.int
+    """The last spec version whose update is a routine restart, which has a shorter watch."""
     @_builtins.property
     def meta(self) -> Global___Meta: ...
     @_builtins.property
@@ -952,10 +955,11 @@ class Service(_message.Message):
         adoption: Global___Service.Adoption | None = ...,
         build: Global___Service.Build | None = ...,
         runs: Global___Service.Runs | None = ...,
+        routine_restart_version: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "build", b"build", "canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "job_status", b"job_status", "meta", b"meta", "migration", b"migration", "origin", b"origin", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "runs", b"runs", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "all_at_once_version", b"all_at_once_version", "amended_version", b"amended_version", "build", b"build", "canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "id", b"id", "job_status", b"job_status", "meta", b"meta", "migration", b"migration", "origin", b"origin", "pending_delete", b"pending_delete", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "runs", b"runs", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "all_at_once_version", b"all_at_once_version", "amended_version", b"amended_version", "build", b"build", "canary", b"canary", "deployed_scale", b"deployed_scale", "endpoint", b"endpoint", "id", b"id", "job_status", b"job_status", "meta", b"meta", "migration", b"migration", "origin", b"origin", "pending_delete", b"pending_delete", "previous_spec", b"previous_spec", "previous_spec_version", b"previous_spec_version", "routine_restart_version", b"routine_restart_version", "runs", b"runs", "spec", b"spec", "spec_version", b"spec_version", "update_status", b"update_status"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -5,15 +5,15 @@ from collections.abc import Iterable
 from swarmd import api
 from swarmd.api import images, services
 from swarmd.ctl.output import words
-from swarmd.rules import supervisor_programs
 from swarmd.rules.lifecycle import stopping
 from swarmd.rules.program_names import name_of
-from swarmd.rules.settings import options
+from swarmd.rules.releases.artifacts import runs_own_code
 
 
 def describe_rollback(restored: Iterable[api.Service]) -> str:
     """Return what a rollback has not restored, or ""."""
-    if not (own := [item for item in restored if _runs_own_code(item) and not _has_moved(item)]):
+    own = [item for item in restored if runs_own_code(item.spec) and not _has_moved(item)]
+    if not own:
         return ""
     text = (
         f"This restored the settings of {words.listed([name_of(item) for item in own])}, not the"
@@ -24,18 +24,9 @@ def describe_rollback(restored: Iterable[api.Service]) -> str:
 
 def describe_unchanged(unchanged: Iterable[api.Service]) -> str:
     """Return how to load the edited code that a deployment does not notice, or ""."""
-    own = list(filter(_runs_own_code, unchanged))
+    own = [item for item in unchanged if runs_own_code(item.spec)]
     restart = _restart_command(own)
     return restart and f"If you have edited the code{_place(own)}, run {restart} to load it"
-
-
-def _runs_own_code(service: api.Service) -> bool:
-    spec, container = service.spec, service.spec.task.container
-    if not images.is_host(container.image):
-        bound = (mount.target for mount in container.mounts if mount.type == api.Mount.BIND)
-        return any(f"{container.dir}/".startswith(f"{path.rstrip('/')}/") for path in bound)
-    is_program = supervisor_programs.identify(spec.annotations) is not None
-    return (is_program or bool(container.dir)) and not options.of_service(spec).artifact
 
 
 def _has_moved(service: api.Service) -> bool:

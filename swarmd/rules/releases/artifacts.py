@@ -8,7 +8,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import images
 from swarmd.errors import InvalidArgumentError
-from swarmd.rules import labels
+from swarmd.rules import labels, supervisor_programs
 from swarmd.rules.releases.artifact_sources import Source
 from swarmd.rules.runtime import secret_env
 from swarmd.rules.settings import options
@@ -197,3 +197,13 @@ def _check_inputs(inputs: Inputs, values: options.ServiceOptions) -> None:
                 f"{options.OPTIONS['artifact_setup_env'].label}: {name} contains a template, but"
                 " tasks share a build; give the variable a fixed value"
             )
+
+
+def runs_own_code(spec: api.ServiceSpec) -> bool:
+    """Return whether a program's code is in a user's directory, and so in no revision."""
+    container = spec.task.container
+    if not images.is_host(container.image):
+        bound = (mount.target for mount in container.mounts if mount.type == api.Mount.BIND)
+        return any(f"{container.dir}/".startswith(f"{path.rstrip('/')}/") for path in bound)
+    is_program = supervisor_programs.identify(spec.annotations) is not None
+    return (is_program or bool(container.dir)) and not options.of_service(spec).artifact

@@ -134,10 +134,12 @@ def update(
     note: RevisionNote,
     *,
     is_deployment: bool = False,
+    is_routine: bool = False,
 ) -> api.Service:
     """Replace a service's spec, or roll it back to the previous one.
 
-    If it `is_deployment`, a forced update is no request to run a scheduled job.
+    If it `is_deployment`, a forced update is no request to run a scheduled job. If it `is_routine`,
+    it restarts a release that works.
     """
     rolls_back = request.rollback == api.UpdateServiceRequest.Rollback.PREVIOUS
     if rolls_back:
@@ -165,6 +167,8 @@ def update(
         _amend_spec(service, request.spec)
     if request.all_at_once:
         service.all_at_once_version = service.spec_version.index
+    if is_routine:
+        service.routine_restart_version = service.spec_version.index
     _check_automatic_rollback(tx, service, old, note)
     return _finish_update(tx, service, old, note, is_deployment=is_deployment)
 

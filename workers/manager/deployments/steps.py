@@ -14,8 +14,10 @@ from swarmd.rpc.errors import from_status
 from swarmd.rules.jobs import runs
 from swarmd.rules.jobs.schedules import Overlap
 from swarmd.rules.lifecycle import dependencies, stopping, switching
+from swarmd.rules.releases import restart_watch
 from swarmd.rules.settings import options
 from swarmd.store import ReadTx, WriteTx, by
+from workers.manager.common.facts import facts_of
 from workers.manager.common.history import record_removal, recording, stack_history
 from workers.manager.common.placement import exclusive
 from workers.manager.control import service_writes
@@ -124,6 +126,9 @@ def _apply(
     rng: Random,
 ) -> None:
     member.pending, service = False, tx.services.get(member.service_id)
+    if service and member.change == Deployment.RESTART_SERVICE:
+        facts = facts_of(tx, service, times.seconds(note.time))
+        member.is_routine = restart_watch.is_routine(facts)
     if member.change == Deployment.CREATE:
         assert spec is not None
         created = RevisionNote(cause=RevisionNote.CREATE, time=note.time, origin=note.origin)
@@ -160,7 +165,7 @@ def _restart(
             ),
             all_at_once=member.all_at_once,
         )
-        service = service_writes.update(tx, request, note)
+        service = service_writes.update(tx, request, note, is_routine=member.is_routine)
     member.run = services.job_iteration(service) if runs.is_scheduled(service) else 0
     for task in tx.tasks.find(by.service(service.id)) if member.is_named else ():
         if tasks.is_stopped_replica(task):

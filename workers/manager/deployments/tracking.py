@@ -15,7 +15,7 @@ from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import RevisionNote
 from swarmd.rules import defaults, labels
 from swarmd.rules.lifecycle import dependencies, stopping
-from swarmd.rules.releases import artifacts, deployments, reports
+from swarmd.rules.releases import artifacts, deployments, reports, restart_watch
 from swarmd.rules.releases.verdicts import Verdict
 from swarmd.rules.replicas import failures as task_failures
 from swarmd.rules.settings import options
@@ -266,7 +266,7 @@ class Tracker:
             return Verdict.WAITING  # its old version has failed, and the new one has to wait
         if not member.change and has_stayed_up(tx, status, now):
             return progress.verdict
-        period = defaults.monitor(service.spec.update)
+        period = _watch_seconds(tx, member, status)
         if not progress.task_ids:
             period = max(period, _ORCHESTRATOR_SECONDS)
         if age >= period:
@@ -288,12 +288,24 @@ class Tracker:
         return self._monotonic - known[1]
 
 
+def _watch_seconds(tx: ReadTx, member: Member, status: Status) -> float:
+    """Return how long a verdict has to last. A rolling restart is watched by its update."""
+    service, progress = status.service, status.progress
+    monitor = defaults.monitor(service.spec.update)
+    is_routine = member.is_routine and member.HasField("replica")
+    if not is_routine or progress.verdict is not Verdict.CONVERGED:
+        return monitor
+    new = filter(None, map(tx.tasks.get, progress.task_ids))
+    return max((restart_watch.seconds(service, task) for task in new), default=monitor)
+
+
 def _is_on_trial(
     tx: ReadTx, deployment: Deployment, member: Member, status: Status, now: float
 ) -> bool:
     """Watch a command's change or restart for longer than its first start, which broke nothing.
 
-    Any update, rollback or restart also has to outlast the early crashes of its release.
+    A routine restart is exempt. Any update, rollback or restart also has to outlast the early
+    crashes of its release.
     """
     task_ids = status.progress.task_ids
     if status.progress.goal != "running" or not task_ids or deployment.state != Deployment.RUNNING:
@@ -304,7 +316,8 @@ def _is_on_trial(
     if is_replaced and any(early_crashes.is_crashing(task, now) for task in running):
         return True
     if is_restart:
-        is_watched = labels.STARTED_BY in status.service.spec.annotations.labels
+        is_program = labels.STARTED_BY in status.service.spec.annotations.labels
+        is_watched = is_program and not member.is_routine
     else:
         is_change = deployment.action == Deployment.SERVICE_CHANGE
         is_watched = is_change and bool(deployment.checkpoint.revision)

@@ -51,15 +51,12 @@ async def test_release_that_has_only_crashed_is_not_restored(plane, first_run, r
     assert ((await plane.outcomes())[2] == "failed") == (restored == 1)
 
 
-@pytest.mark.parametrize(
-    ("was_crashing", "uptime", "state"),
-    [(False, 3, Deployment.FAILED), (True, 7, Deployment.FAILED), (True, 99, Deployment.SUCCEEDED)],
-)
-async def test_restart_fails_if_the_program_crashes_soon(plane, was_crashing, uptime, state):
+@pytest.mark.parametrize(("uptime", "state"), [(7, Deployment.FAILED), (99, Deployment.SUCCEEDED)])
+async def test_restart_of_a_crashing_program_has_to_outlast_its_crashes(plane, uptime, state):
     spec = member("web", 1, {labels.STARTED_BY: "root:/"}, replicas=1)
     spec.update.monitor.FromSeconds(2)
     await plane.run(spec)
-    await keep_crashing(plane, 7 if was_crashing else 99, 30)
+    await keep_crashing(plane, 7, 30)
     restart = await plane.begin_operation(Deployment.RESTART, service_ids=[plane.service().id])
     await keep_crashing(plane, uptime, 60)
     assert state == plane.get(restart).state
