@@ -18,6 +18,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
+from swarmd.state.dns_answers import DnsAnswers
 from swarmd.state.state_dir import PRIVATE_DIR, StateDir
 from swarmd.state.task_dirs import TaskDirs, write_file
 
@@ -48,6 +49,7 @@ class DnsClients:
     """The address symlinks on the node's tmpfs, and their copies on disk."""
 
     def __init__(self, state_dir: StateDir, *, reads_disk: bool = True) -> None:
+        self.answers = DnsAnswers(state_dir)
         self._dirs = TaskDirs(state_dir)
         roots = dict.fromkeys((self._dirs.volatile, state_dir))
         self._directories = [root.dns_clients for root in roots][: None if reads_disk else 1]

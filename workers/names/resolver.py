@@ -1,6 +1,7 @@
 """Identify the client of each query, then answer the query locally or forward it."""
 
 import random
+import socket
 
 from swarmd.api.networks import DNS_TTL_SECONDS
 from swarmd.state.dns_clients import DnsClient, DnsClients
@@ -9,9 +10,11 @@ from workers.names.forwarder import Forwarder
 from workers.names.messages import (
     MAX_TCP_BYTES,
     MAX_UDP_BYTES,
+    Answer,
     BadQueryError,
     Code,
     NotAQueryError,
+    Type,
     read_query,
     write_answer,
     write_error,
@@ -56,6 +59,7 @@ class Resolver:
             return await self._forwarder.forward(
                 query, packet, self.identify(source, destination), servers, tcp=is_tcp
             )
+        self._record(answer)
         max_bytes = MAX_TCP_BYTES if is_tcp else min(query.udp_size, MAX_UDP_BYTES)
         return write_answer(query, answer, max_bytes, DNS_TTL_SECONDS)
 
@@ -71,6 +75,14 @@ class Resolver:
         if not destination.startswith("127.") and not source.startswith("127."):
             return source
         return destination if self._clients.find(destination) else "localhost"
+
+    def _record(self, answer: Answer) -> None:
+        """Note the local tasks in an answer, whose stop then waits for the client's cache."""
+        for record in (*answer.records, *answer.additional):
+            if record.type == Type.A:
+                task = self.snapshot.find_task(socket.inet_ntoa(record.data))
+                if task and task.node_id == self.snapshot.node_id:
+                    self._clients.answers.record(task.id)
 
     def _find_standalone(self, name: str, client: DnsClient) -> str:
         """Return the address of the local container with this generated name or ID, or ""."""

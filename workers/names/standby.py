@@ -4,8 +4,8 @@ Tasks keep running without swarmd, and need DNS. A server that stops therefore p
 a detached standby process, and the next server takes them back. The sockets stay open throughout,
 so queries that arrive during a handover are queued instead of lost.
 
-The standby changes no files or firewall rules. It exits after the handover, when the last task that
-uses DNS is removed, or within five minutes after that task has exited.
+The standby writes no files and changes no firewall rules. It exits after the handover, when the
+last task that uses DNS is removed, or within five minutes after that task has exited.
 """
 
 import asyncio

@@ -431,7 +431,8 @@ class ServiceOptions:
         option_types.TIMEOUT,
         Scope.SERVICE,
         "Time that a task on an overlay network keeps serving after its removal from service"
-        " discovery, if the service has other tasks. 2s by default, or 20s for Traefik backends",
+        " discovery, if the service has other tasks. By default, up to 2s, or 20s for Traefik"
+        " backends",
         example="45s",
         traits=Trait.NONE,
     )

@@ -147,6 +147,9 @@ class NetworkHost:
 
         return await asyncio.to_thread(check)
 
+    async def has_open_flows(self, addresses: Collection[str]) -> bool:
+        return await asyncio.to_thread(lambda: any(map(conntrack.count_open, addresses)))
+
     async def list_connections(self, address: str) -> list[int]:
         return await asyncio.to_thread(conntrack.list_established, address)
 

@@ -139,6 +139,9 @@ class SimulatedNetworkHost(NetworkHost):
     async def delete_misdirected_flows(self, vips: Collection[VirtualIP]) -> None:
         await self.kernel.run_command()
 
+    async def has_open_flows(self, addresses: Collection[str]) -> bool:
+        return False
+
     async def list_connections(self, address: str) -> list[int]:
         return []
 

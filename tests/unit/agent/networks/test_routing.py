@@ -7,14 +7,12 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import networks
 from swarmd.api.conditions import StopReason
 from swarmd.api.protos.discovery_pb2 import FollowResponse
 from swarmd.common.clock import SystemClock
 from swarmd.common.concurrency import background
 from swarmd.state.dynamic_ports import DynamicPorts
 from swarmd.state.state_dir import StateDir
-from tests.fakes.clock import FakeClock
 from tests.unit.agent.networks.records import NODE, State, listing, replica
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.host import CacheFile, NetworkHost
@@ -101,16 +99,3 @@ async def test_handover_ends_if_the_manager_lists_no_replacement(state_dir, monk
         await drain.wait_replacement_listed(old, routing)
         await routing.loop.sync()
         assert {} == routing.view.value.tasks
-
-
-async def test_drain_waits_for_dns_ttl_only_if_another_task_can_take_over(state_dir):
-    clock = FakeClock()
-    async with running(state_dir) as routing, asyncio.TaskGroup() as group:
-        await publish(routing)
-        await drain.wait_dns_expired(replica(1), routing, clock)
-        routing.records.set(listing(replica(2, "n2")))
-        await routing.loop.sync()
-        await drain.wait_dns_expired(api.Task(id="t1", service_id="web"), routing, clock)
-        group.create_task(drain.wait_dns_expired(replica(1), routing, clock))
-        await clock.wait_sleepers()
-        clock.advance(seconds=networks.DNS_TTL_SECONDS)

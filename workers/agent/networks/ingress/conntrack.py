@@ -46,6 +46,7 @@ _SEEN_REPLY: Final = 1 << 1  # IPS_SEEN_REPLY
 _DST_NAT: Final = 1 << 5  # IPS_DST_NAT
 _HANDSHAKE_STATES: Final = frozenset({1, 2})  # SYN_SENT, SYN_RECV
 _ESTABLISHED: Final = 3
+_CLOSED_STATES: Final = frozenset({6, 7, 8})  # LAST_ACK, TIME_WAIT, CLOSE
 _PROTOCOLS: Final = {"tcp": 6, "udp": 17, "sctp": 132}
 _PROTOCOL_NAMES: Final = {number: name for name, number in _PROTOCOLS.items()}
 _MAX_FILTERED_DUMPS: Final = 16  # each one walks the kernel's whole table
@@ -68,6 +69,8 @@ class Entry:
     in_handshake: bool
     """Whether this is a TCP connection that has not completed its handshake."""
     is_established: bool
+    is_closed: bool
+    """Whether this is a TCP connection in which neither side can send any more."""
     mark: int
     is_dnat: bool
     """Whether the destination was translated."""
@@ -147,6 +150,12 @@ def count_handshakes(address: str) -> int:
     """Return the number of TCP handshakes in progress with an address."""
     with _connect() as connection:
         return sum(entry.in_handshake for entry in _list_entries(connection, address))
+
+
+def count_open(address: str) -> int:
+    """Return the number of flows to an address, of any protocol, that may await a response."""
+    with _connect() as connection:
+        return sum(not entry.is_closed for entry in _list_entries(connection, address))
 
 
 def list_established(address: str) -> list[int]:
@@ -230,6 +239,7 @@ def _parse_entry(payload: bytes) -> Entry | None:
         original_port=int.from_bytes(original_ports[_TARGET_PORT]),
         in_handshake=state in _HANDSHAKE_STATES,
         is_established=state == _ESTABLISHED,
+        is_closed=state in _CLOSED_STATES,
         mark=int.from_bytes(attributes.get(_MARK, b"")),
         is_dnat=bool(status & _DST_NAT),
         key=pack_attribute(_ORIGINAL | NESTED, attributes[_ORIGINAL])

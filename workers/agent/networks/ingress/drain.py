@@ -13,12 +13,15 @@ from swarmd.api import conditions, networks
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import time_limit
 from swarmd.rules.display.words import counted
-from swarmd.rules.networking import domains
+from swarmd.rules.networking import domains, endpoints
 from swarmd.rules.settings import options
+from swarmd.state.dns_answers import DnsAnswers
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.routing import Routing
+from workers.agent.networks.view import RoutingView
 
 _DISCOVERY_TIMEOUT: Final = 1.0
+_CACHED_SECONDS: Final = 5.0  # Caches round the TTL up, or pass the answer to another cache.
 # By default, Traefik lists the tasks every 15 s and applies changes up to 2 s later.
 _TRAEFIK_REFRESH_SECONDS: Final = 20.0
 _TRAEFIK_USES_VIRTUAL_IP: Final = ("traefik.swarm.lbswarm", "traefik.docker.lbswarm")
@@ -47,24 +50,65 @@ async def wait_replacement_listed(task: api.Task, routing: Routing) -> None:
         routing.withdraw(task.id)
 
 
-async def wait_dns_expired(task: api.Task, routing: Routing, clock: Clock) -> None:
+async def wait_dns_expired(
+    task: api.Task, routing: Routing, answers: DnsAnswers, host: NetworkHost, clock: Clock
+) -> None:
     """Wait until DNS caches and proxies no longer hold the task's address.
 
-    Other nodes remove the task from its virtual IPs in the same time. The wait is skipped if the
-    task has no DNS name, or if no other task of its service can take over.
+    Other nodes remove the task from its virtual IPs in the same time, and short requests finish.
+    The wait is skipped if the task has no DNS name, or if no other task of its service can take
+    over. It ends early if this node knows all of the task's clients, and none is left.
     """
     if not any(has_dns(attachment.network) for attachment in task.networks):
         return
     with contextlib.suppress(TimeoutError):  # no manager is reachable
         async with time_limit(_DISCOVERY_TIMEOUT):
             await routing.records.wait_until(lambda: task.id not in routing.records.value.tasks)
+            await routing.snapshot.wait_until(
+                lambda: all(item.id != task.id for item in routing.snapshot.value.tasks)
+            )
     view = routing.view.value
-    if task.service_id in view.services and view.service_tasks(task.service_id):
+    if task.service_id not in view.services or not view.service_tasks(task.service_id):
+        return
+    if _has_unseen_clients(task, view):
         await clock.sleep(stop_delay(task))
+        return
+    deadline = clock.monotonic() + stop_delay(task)
+    while clock.monotonic() < deadline:
+        await clock.sleep(_POLL_INTERVAL)
+        if not await _has_local_clients(task, answers, host, clock):
+            return
+
+
+def _has_unseen_clients(task: api.Task, view: RoutingView) -> bool:
+    """Return whether another node or a proxy may know the task's address."""
+    if _requested_delay(task) is not None:
+        return True
+    own = endpoints.addresses(task.networks)
+    others = (node for node in view.nodes.values() if node.id != view.node_id)
+    return any(network_id in node.addresses for node in others for network_id in own)
+
+
+async def _has_local_clients(
+    task: api.Task, answers: DnsAnswers, host: NetworkHost, clock: Clock
+) -> bool:
+    """Return whether a client is connected or may have cached the address. If in doubt, one is."""
+    sent_at = answers.last_sent_at(task.id)
+    if sent_at is None or clock.now() < sent_at + _CACHED_SECONDS:
+        return True
+    try:
+        return await host.has_open_flows(endpoints.addresses(task.networks).values())
+    except OSError:
+        return True
 
 
 def stop_delay(task: api.Task) -> float:
     """Return how long clients may keep using a task's address after its removal from discovery."""
+    delay = _requested_delay(task)
+    return networks.DNS_TTL_SECONDS if delay is None else delay
+
+
+def _requested_delay(task: api.Task) -> float | None:
     if (delay := options.of_task(task).stop_delay) is not None:
         return delay
     labels = {key.lower(): text.lower() for key, text in task.service_annotations.labels.items()}
@@ -73,7 +117,7 @@ def stop_delay(task: api.Task) -> float:
         and labels.get("traefik.enable") != "false"
         and not any(labels.get(key) == "true" for key in _TRAEFIK_USES_VIRTUAL_IP)
     )
-    return _TRAEFIK_REFRESH_SECONDS if is_traefik_backend else networks.DNS_TTL_SECONDS
+    return _TRAEFIK_REFRESH_SECONDS if is_traefik_backend else None
 
 
 def has_dns(network: api.Network) -> bool:

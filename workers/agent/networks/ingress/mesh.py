@@ -15,6 +15,7 @@ from swarmd.api.conditions import TaskCondition
 from swarmd.common.clock import Clock
 from swarmd.common.concurrency import Watched, background, cancel_and_wait, time_limit
 from swarmd.common.logs import fields, get_logger
+from swarmd.state.dns_answers import DnsAnswers
 from swarmd.state.task_dirs import TaskDirs
 from workers.agent.networks.host import NetworkHost
 from workers.agent.networks.ingress import plan, port_conflicts, readiness, ruleset
@@ -61,6 +62,7 @@ class RoutingMesh(TrafficRouter):
         self._routing = routing
         self._view = routing.view
         self._clock = clock
+        self._answers = DnsAnswers(dirs.disk)
         self.blocked_peers = BlockedPeers(routing.view, clock)
         self._balancer = Balancer(routing.view, host, clock, self.blocked_peers)
         self._port_watch = PortWatch(routing.view, host, dirs, clock)
@@ -118,6 +120,7 @@ class RoutingMesh(TrafficRouter):
 
     async def prepare(self, task: api.Task) -> None:
         if network_ids := [item.network.id for item in task.networks if has_dns(item.network)]:
+            await asyncio.to_thread(self._answers.track, task.id)
             await self._balancer.wait_installed(network_ids)
 
     async def wait_listening(self, task: api.Task) -> str:
@@ -194,7 +197,7 @@ class RoutingMesh(TrafficRouter):
         if conditions.stop_reason(task.status) in _UNRESPONSIVE:
             return ""  # it would not serve the remaining clients, and its replacement is waiting
         began = self._clock.monotonic()
-        await wait_dns_expired(task, self._routing, self._clock)
+        await wait_dns_expired(task, self._routing, self._answers, self._host, self._clock)
         if not address:
             return ""
         with contextlib.suppress(TimeoutError):
