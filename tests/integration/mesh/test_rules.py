@@ -88,3 +88,17 @@ def test_expired_entries_are_freed():
                 client.sendto(b"", ("127.0.0.1", port))
         conntrack.free_expired()
         assert int((SYSCTLS / "nf_conntrack_count").read_text()) <= 500
+
+
+def test_connection_is_open_until_the_server_has_closed_it_too():
+    with lan() as net, in_network_namespace(net.host().name):
+        run("nft", "table t { chain c { type filter hook output priority 0; ct state new; }; }")
+        address = ("127.0.0.2", 1000)
+        with socket.create_server(address) as server, socket.create_connection(address) as client:
+            with server.accept()[0] as accepted:
+                assert conntrack.count_open("127.0.0.2") == 1
+                client.shutdown(socket.SHUT_WR)
+                assert accepted.recv(1) == b""
+                assert conntrack.count_open("127.0.0.2") == 1
+            assert client.recv(1) == b""
+            assert conntrack.count_open("127.0.0.2") == 0
