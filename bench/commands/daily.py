@@ -11,7 +11,6 @@ import json
 import os
 import re
 import subprocess
-import sys
 import tempfile
 import time
 import urllib.request
@@ -27,10 +26,9 @@ from rich.console import Console
 from rich.table import Table
 
 from bench.harness.daemon import daemon
+from bench.harness.pm2 import add_to_path
 from bench.supervisord.managers import SLEEP, prepare_host
-from tests.support.paths import ROOT
 
-_PM2: Final = ROOT / "build/pm2"
 _SCALES: Final = {"usual": 1, "large": 10}
 _SERVER: Final = "sh -c 'seq 100; exec python3 -m http.server $$PORT'"
 
@@ -89,11 +87,7 @@ Results = Iterator[tuple[str, str, float]]
 @click.option("--only", type=click.Choice(list(_SCALES)), help="Measure only this node.")
 def main(only: str | None) -> None:
     """Time each case on both nodes."""
-    binaries = _PM2 / "node_modules/.bin"
-    if not binaries.exists():
-        subprocess.run(["npm", "install", f"--prefix={_PM2}", "pm2@7"], check=True)
-    os.environ["PATH"] = f"{Path(sys.executable).parent}:{binaries}:{os.environ['PATH']}"
-    os.environ |= {"PM2_DISCRETE_MODE": "1", "PM2_DISABLE_VERSION_CHECK": "1"}  # no update server
+    add_to_path()
     prepare_host()
     sizes = [only] if only else list(_SCALES)
     rows: dict[str, dict[str, str]] = defaultdict(dict)

@@ -21,7 +21,7 @@ from rich.console import Console
 from rich.table import Table
 
 from bench.harness.daemon import Daemon, daemon, wait
-from bench.harness.pm2 import pm2_command
+from bench.harness.pm2 import add_to_path
 from bench.supervisord.managers import prepare_host
 
 _JOURNAL_REMOTE: Final = Path("/lib/systemd/systemd-journal-remote")
@@ -71,12 +71,14 @@ _CASES: Final = {
 @click.option("--rounds", default=3, type=click.IntRange(1), help="Rounds to take the median of.")
 def main(rounds: int) -> None:
     """Print the median of each tool, and the peak memory of swarmd's command."""
+    add_to_path()
     prepare_host()
     columns = "swarmd", "swarmd, JSON", "pm2", "journalctl"
     table = Table("", *columns, "swarmd, MiB", box=None, pad_edge=False)
     with daemon() as node, contextlib.ExitStack() as stack:
         node.start()
-        stack.callback(_run, (*pm2_command(node.home / "pm2"), "kill"))
+        os.environ |= {"PM2_HOME": f"{node.home}/pm2", "SWARMD_STATE_DIR": str(node.state_dir.root)}
+        stack.callback(_run, ("pm2", "kill"))
         for number, (title, case) in enumerate(_CASES.items()):
             commands = _prepare(node, f"app{number}", case)
             seconds, mebibytes = _search(commands, case, rounds)
@@ -91,15 +93,14 @@ def main(rounds: int) -> None:
 
 def _start(node: Daemon, name: str, replicas: int, *code: str) -> tuple[Command, Command]:
     """Run a Python program under both managers, and return the commands that print its log."""
-    swarmd, state = str(Path(sys.executable).with_name("swarmd")), node.state_dir.root
-    pm2, script = pm2_command(node.home / "pm2"), node.home / f"{name}.py"
+    script = node.home / f"{name}.py"
     script.write_text(code[0])
     create = ["service", "create", "--detach", f"--name={name}", f"--replicas={replicas}", "host"]
     program = [sys.executable, str(script), *code[1:]]
-    _run([sys.executable, "-m", "swarmd.ctl", f"--socket={node.socket}", *create, *program])
+    _run(["swarmctl", *create, *program])
     for _ in range(replicas):
-        _run([*pm2, "start", program[0], "--force", f"--name={name}", "--", *program[1:]])
-    return [swarmd, "logs", f"--state-dir={state}", name], [*pm2, "logs", name]
+        _run(["pm2", "start", program[0], "--force", f"--name={name}", "--", *program[1:]])
+    return ["swarmd", "logs", name], ["pm2", "logs", name]
 
 
 def _prepare(node: Daemon, name: str, case: Case) -> dict[str, Command]:

@@ -26,10 +26,9 @@ from rich.console import Console
 from rich.table import Table
 
 from bench.harness.daemon import daemon
+from bench.harness.pm2 import add_to_path
 from bench.supervisord.managers import prepare_host
-from tests.support.paths import ROOT
 
-_PM2: Final = ROOT / "build/pm2"
 _PORT: Final = 8000
 _REQUEST_PAUSE_SECONDS: Final = 0.02
 _SERVER: Final = """\
@@ -51,10 +50,7 @@ Results = Iterator[tuple[str, float]]
 @click.option("--replicas", default=8, type=click.IntRange(2), help="Replicas to deploy.")
 def main(rounds: int, replicas: int) -> None:
     """Print the seconds of each command. swarmd's deployments include 10 s of watching."""
-    binaries = _PM2 / "node_modules/.bin"
-    if not binaries.exists():
-        subprocess.run(["npm", "install", f"--prefix={_PM2}", "pm2@7"], check=True)
-    os.environ["PATH"] = f"{Path(sys.executable).parent}:{binaries}:{os.environ['PATH']}"
+    add_to_path()
     if not prepare_host():
         sys.exit(1)
     samples: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
@@ -116,9 +112,7 @@ def _measure_pm2(directory: Path, rounds: int, replicas: int, requests: Counter[
     """Yield the same rows. PM2 has no health checks, and its cluster always has a port."""
 
     def pm2(*args: str, port: int = _PORT) -> Command:
-        # These two variables keep PM2 from contacting its update server.
-        offline = ("PM2_DISCRETE_MODE=1", "PM2_DISABLE_VERSION_CHECK=1")
-        return "env", f"PM2_HOME={directory}", f"PORT={port}", *offline, "pm2", *args
+        return "env", f"PM2_HOME={directory}", f"PORT={port}", "pm2", *args
 
     script = str(_write_release(directory))
     with contextlib.ExitStack() as stack:

@@ -1,6 +1,8 @@
-"""Install and run PM2, the peer of several benchmarks. Requires npm."""
+"""Install PM2, the peer of several benchmarks, into build/pm2. Requires npm."""
 
+import os
 import subprocess
+import sys
 from pathlib import Path
 from typing import Final
 
@@ -9,10 +11,10 @@ from tests.support.paths import ROOT
 _PREFIX: Final = ROOT / "build/pm2"
 
 
-def pm2_command(home: Path) -> tuple[str, ...]:
-    """Return the command for the PM2 that keeps its state in `home`."""
-    program = _PREFIX / "node_modules/.bin/pm2"
-    if not program.exists():
+def add_to_path() -> None:
+    """Make `pm2` and this environment's `swarmd` available to later commands."""
+    binaries = _PREFIX / "node_modules/.bin"
+    if not binaries.exists():
         subprocess.run(["npm", "install", f"--prefix={_PREFIX}", "pm2@7"], check=True)
-    offline = "PM2_DISCRETE_MODE=1", "PM2_DISABLE_VERSION_CHECK=1"  # no update check
-    return "env", f"PM2_HOME={home}", *offline, str(program)
+    os.environ["PATH"] = f"{Path(sys.executable).parent}:{binaries}:{os.environ['PATH']}"
+    os.environ |= {"PM2_DISCRETE_MODE": "1", "PM2_DISABLE_VERSION_CHECK": "1"}  # no update check

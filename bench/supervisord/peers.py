@@ -2,7 +2,6 @@
 
 Each manager runs the same programs through its own commands, with its default settings. A program
 writes a byte to a named pipe when it executes, and that ends each measurement except the status.
-PM2 is installed into build/pm2.
 """
 
 import contextlib
@@ -10,7 +9,6 @@ import json
 import os
 import statistics
 import subprocess
-import sys
 import tempfile
 import time
 from collections import defaultdict
@@ -26,6 +24,7 @@ from rich.console import Console
 from rich.table import Table
 
 from bench.harness.daemon import wait
+from bench.harness.pm2 import add_to_path
 from bench.supervisord.cases import PIPE, SCRIPT, wait_for_reports
 from bench.supervisord.idle import SETTLE_SECONDS, measure_idle
 from bench.supervisord.managers import (
@@ -39,9 +38,7 @@ from bench.supervisord.managers import (
 )
 from swarmd.rules.lifecycle import task_restarts
 from tests.support.host.ports import free_port
-from tests.support.paths import ROOT
 
-_PM2: Final = ROOT / "build/pm2"
 _SAMPLES: Final = 5  # of the short measurements, in each round
 _PAUSE_SECONDS: Final = 0.5
 
@@ -106,8 +103,7 @@ def _pm2(directory: Path, programs: Sequence[Program]) -> Commands:
     apps = [{"name": item.name, "args": ["-c", item.script], **shell} for item in programs]
     file = directory / "ecosystem.json"
     file.write_text(json.dumps({"apps": apps}))
-    # The last two variables keep PM2 from contacting its update server.
-    pm2 = ("env", f"PM2_HOME={directory}", "PM2_DISCRETE_MODE=1", "PM2_DISABLE_VERSION_CHECK=1")
+    pm2 = ("env", f"PM2_HOME={directory}")
     return Commands(
         start=(*pm2, "pm2", "ping"),
         deploy=(*pm2, "pm2", "start", str(file)),
@@ -134,10 +130,7 @@ _MANAGERS: Final[Mapping[str, Callable[[Path, Sequence[Program]], Commands]]] = 
 def main(rounds: int, programs: int, idle: int, only: Collection[str]) -> None:
     """Alternate between the managers. swarmd-conf is swarmd with a deployed supervisord.conf."""
     names = [name for name in _MANAGERS if name in only or not only]
-    binaries = _PM2 / "node_modules/.bin"
-    if "pm2" in names and not binaries.exists():
-        subprocess.run(["npm", "install", f"--prefix={_PM2}", "pm2@7"], check=True)
-    os.environ["PATH"] = f"{Path(sys.executable).parent}:{binaries}:{os.environ['PATH']}"
+    add_to_path()
     prepare_host()
     samples: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     for _ in range(rounds):
