@@ -4,10 +4,11 @@ The monitor period tests a new release, so that a rollback can follow. A *routin
 release that works, and only has to see it start.
 """
 
+import re
 from typing import Final
 
 from swarmd import api
-from swarmd.api import services, tasks
+from swarmd.api import images, services, tasks
 from swarmd.api.conditions import TaskCondition
 from swarmd.rules import defaults
 from swarmd.rules.lifecycle import health_checks
@@ -20,6 +21,7 @@ from swarmd.rules.settings import options
 
 _UNCHECKED_SECONDS: Final = 1.0
 _OWN_CODE_SECONDS: Final = 2.0
+_OWN_PATH: Final = re.compile(r"(?<![\w./:])/(?!usr/|s?bin/|dev/)\w")
 
 
 def is_routine(facts: Facts) -> bool:
@@ -43,7 +45,7 @@ def seconds(service: api.Service, task: api.Task) -> float:
     monitor, values = defaults.monitor(service.spec.update), options.of_task(task)
     if not _has_taken_over(task):
         return monitor
-    if artifacts.runs_own_code(service.spec):
+    if artifacts.runs_own_code(service.spec) or _names_own_file(service.spec):
         needed = _OWN_CODE_SECONDS
     elif health_checks.has_check(task) or values.notify:
         needed = 0.0  # It counts as running only once it is healthy.
@@ -57,6 +59,13 @@ def _may_differ(spec: api.ServiceSpec) -> bool:
     return _builds.is_movable(spec.task.container.image) or bool(
         options.of_service(spec).node_env_file
     )
+
+
+def _names_own_file(spec: api.ServiceSpec) -> bool:
+    """Return whether a host process's command has a path that is not the system's."""
+    container = spec.task.container
+    line = " ".join([*container.command, *container.args])
+    return images.is_host(container.image) and bool(_OWN_PATH.search(line))
 
 
 def _has_taken_over(task: api.Task) -> bool:

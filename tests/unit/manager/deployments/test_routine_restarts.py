@@ -22,6 +22,12 @@ def packaged(options=None, **fields):
     return spec
 
 
+def running(*command):
+    spec = packaged()
+    spec.task.container.command[:] = command
+    return spec
+
+
 STARTED = member("web", 1, {labels.STARTED_BY: "root:/"})
 WATCHES = {
     "check": (packaged(CHECK), 0),
@@ -29,6 +35,8 @@ WATCHES = {
     "no check": (packaged(), 1),
     "own directory": (member("web", 1), 2),
     "own directory and check": (member("web", 1, CHECK), 2),
+    "own script": (running("/usr/bin/node", "/srv/app/server.js"), 2),
+    "system program": (running("/usr/bin/tunnel", "./a", "http://b/c"), 1),
     "started command": (STARTED, 2),
     "min uptime": (packaged(CHECK | {"swarmd.min-uptime": "3s"}), 3),
     "digest": (packaged(image=f"web@sha256:{0:064}"), 1),
