@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from swarmd.api.protos.snapshot_pb2 import *
     from swarmd.api.protos.watch_pb2 import *
 
-_LAZY_PROTOS = ("dispatcher", "ca", "watch", "logbroker", "health", "resource", "raft", "snapshot")
+_LAZY_PROTOS = ("logbroker", "dispatcher", "ca", "watch", "health", "resource", "raft", "snapshot")
 
 
 def __getattr__(name: str) -> Any:

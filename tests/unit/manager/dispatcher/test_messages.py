@@ -53,5 +53,5 @@ def test_volume_has_driver_and_access_mode():
 
 def test_log_subscription_has_default_options():
     request = api.SubscribeLogsRequest(selector=api.LogSelector(service_ids=["s"]))
-    message = Subscription("id", request.selector, request.options).message("n")
+    message = Subscription("id", request.selector, request.options, 0.0).message("n")
     assert (True, True) == (message.HasField("selector"), message.HasField("options"))
