@@ -5,7 +5,7 @@ and settled after that. The next dirty slot is updated when the update delay has
 states are derived from the tasks, so a new leader can continue an update.
 
 The first batch of an update is monitored before the others follow. A bad version then affects only
-that batch, and the remaining ones proceed at full speed. A routine restart ends its watches early.
+that batch, and the remaining ones proceed at full speed. A routine restart shortens its last watch.
 
 A task failure counts against the update if it occurs during startup, the monitor period or the
 update delay. A task that stops with its node or engine shows nothing about the release, so its
@@ -132,7 +132,6 @@ class Rollout:
         self._get_node: NodeLookup = lambda _: None
         self._settled: dict[Key, float] = {}
         self._short_watches: dict[Key, float] = {}  # in seconds, for a routine restart
-        self._stopping: set[Key] = set()  # those of its slots whose old task has yet to exit
         self._clamped: dict[float, float] = {} if previous is None else previous._clamped  # noqa: SLF001
         # Each task as last seen running, since an exit overwrites its start time. None if starting.
         self.last_running: dict[str, api.Task | None] = (
@@ -167,10 +166,9 @@ class Rollout:
         if new_tasks and not needs_update:
             newest = max(new_tasks, key=tasks.created)
             self._track_progress(key, newest)
-            if services.restarts_routinely(self.service):
+            is_alone = not any(tasks.is_running(task) for task in slot if task is not newest)
+            if is_alone and services.restarts_routinely(self.service):
                 self._short_watches[key] = restart_watch.seconds(self.service, newest)
-                if any(tasks.is_running(task) for task in slot if task is not newest):
-                    self._stopping.add(key)
         if needs_update:
             self._dirty[key] = occupants
             if all(conditions.is_unhealthy(task.status) for task in occupants):
@@ -245,7 +243,6 @@ class Rollout:
         self._interrupted.discard(key)
         self._settled.pop(key, None)
         self._short_watches.pop(key, None)
-        self._stopping.discard(key)
 
     def _has_node(self, occupants: Slot) -> bool:
         hosts = filter(None, (self._get_node(task.node_id) for task in occupants))
@@ -452,8 +449,7 @@ class Rollout:
         monitor_until = self._first_batch_deadline()
         if monitor_until > now:
             step.wake_at = monitor_until
-            if not services.restarts_routinely(self.service):
-                step.verdict = step.verdict or self._progress_verdict(self._monitoring_message())
+            step.verdict = step.verdict or self._progress_verdict(self._monitoring_message())
             return
         if UpdateCondition.MONITORING.holds(self.service.update_status):
             step.verdict = step.verdict or self._progress_verdict(_MESSAGES[UpdateState.UPDATING])
@@ -468,14 +464,11 @@ class Rollout:
 
     def _first_batch_deadline(self) -> float:
         """Return when monitoring of the first batch ends, or 0 if it does not apply."""
-        ends = [self._watch_end(key) for key, since in self._settled.items() if since]
-        if services.rolling_back(self.service) or not self._parallelism or not ends:
+        settled_times = [since for since in self._settled.values() if since]
+        if services.rolling_back(self.service) or not self._parallelism or not settled_times:
             return 0.0
         reported_at = self._observing_since + min(self._monitor, _REPORT_SECONDS)
-        return max(min(ends), reported_at)
-
-    def _watch_end(self, key: Key) -> float:
-        return self._settled[key] + self._short_watches.get(key, self._monitor)
+        return max(min(settled_times) + self._monitor, reported_at)
 
     def _monitoring_message(self) -> str:
         _, first = min((since, key) for key, since in self._settled.items() if since)
@@ -495,7 +488,7 @@ class Rollout:
         if not services.update_in_progress(self.service) or self._awaits_node:
             return
         ends = [
-            since + self._monitor if key in self._stopping else self._watch_end(key)
+            since + self._short_watches.get(key, self._monitor)
             for key, since in self._settled.items()
         ]
         done_at = max(*ends, self._observing_since + self._monitor) if ends else 0.0

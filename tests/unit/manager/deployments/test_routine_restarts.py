@@ -78,9 +78,9 @@ async def test_watch_depends_on_what_may_have_changed(plane, spec, seconds, is_r
     assert seconds == await duration(plane, await restart(plane, is_replica=is_replica))
 
 
-async def test_first_replica_of_several_has_the_short_watch_too(plane):
+async def test_first_replica_of_several_has_the_full_watch(plane):
     await plane.run(packaged(replicas=3))
-    assert 2 == await duration(plane, await restart(plane))
+    assert 5 + 1 == await duration(plane, await restart(plane))
 
 
 async def test_repeated_restart_is_routine_and_a_deployment_is_not(plane):
