@@ -9,7 +9,7 @@ import math
 import os
 import re
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from operator import itemgetter
 from typing import BinaryIO, Final
@@ -24,6 +24,7 @@ STREAMS: Final = {
     STDERR: api.LogStream.LOG_STREAM_STDERR,
 }
 READ_BYTES: Final = 128 << 10
+_HEAD_BYTES: Final = 1024
 FILE_NAME: Final = re.compile(
     rf"(?P<log>{'|'.join(map(re.escape, STREAMS))})(?:\.(?P<number>[0-9]+))?(?P<index>\.times)?"
 )
@@ -36,6 +37,7 @@ class Span:
     log: str
     name: str
     inode: int
+    head: bytes  # The first bytes, because a new file can get the inode of a deleted one.
     modified: float
     start: int
     end: int
@@ -51,11 +53,9 @@ def list_spans(directory: int, log: str) -> list[Span]:
     ]
     spans: dict[int, Span] = {}  # A file that is being rotated may be seen twice.
     for _, name in sorted(files, reverse=True):
-        try:
-            info = os.stat(name, dir_fd=directory)
-        except FileNotFoundError:
-            continue
-        spans[info.st_ino] = Span(log, name, info.st_ino, info.st_mtime, 0, info.st_size)
+        with suppress(FileNotFoundError), _open(directory, name) as file:
+            info, head = os.fstat(file.fileno()), file.read(_HEAD_BYTES)
+            spans[info.st_ino] = Span(log, name, info.st_ino, head, info.st_mtime, 0, info.st_size)
     return list(spans.values())
 
 
@@ -63,13 +63,17 @@ def open_span(directory: int, span: Span) -> tuple[BinaryIO, IndexReader] | None
     """Open a span's file and its index under their current names. Return None if it is deleted."""
     for name in _possible_names(directory, span):
         try:
-            descriptor = os.open(name, os.O_RDONLY, dir_fd=directory)
+            file = _open(directory, name)
         except FileNotFoundError:
             continue
-        if os.fstat(descriptor).st_ino == span.inode:
-            return os.fdopen(descriptor, "rb", buffering=0), IndexReader(name, directory)
-        os.close(descriptor)
+        if os.fstat(file.fileno()).st_ino == span.inode and file.read(len(span.head)) == span.head:
+            return file, IndexReader(name, directory)
+        file.close()
     return None
+
+
+def _open(directory: int, name: str) -> BinaryIO:
+    return os.fdopen(os.open(name, os.O_RDONLY, dir_fd=directory), "rb", buffering=0)
 
 
 def _possible_names(directory: int, span: Span) -> Iterator[str]:

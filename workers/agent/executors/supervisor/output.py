@@ -25,6 +25,7 @@ from workers.agent.executors.supervisor.line_times import IndexReader
 from workers.agent.executors.supervisor.log_files import Span
 
 _POLL_SECONDS: Final = 0.25  # for the exit, and for writes that the kernel does not report
+_GAP: Final = b"swarmd: lines may be missing here: the log was rotated before they were read\n"
 _WRITES: Final = DirectoryWrites()
 _NANOS: Final = attrgetter("nanos")
 
@@ -199,6 +200,8 @@ class _LogReader:
         self._times: IndexReader | None = None
         self._offset = self._end = 0  # in the current file
         self._partial = b""
+        self._last: Passage | None = None
+        self._may_have_gap = False  # after the current file
 
     def fill(self, *, is_final: bool) -> bool:
         """Read until a line is buffered. Return False if none is available yet."""
@@ -208,6 +211,9 @@ class _LogReader:
                 self._spans += self._newer_spans()
             if chunk := self._read():
                 self._split(chunk)
+            elif self._may_have_gap:
+                self._may_have_gap = False
+                self._report_gap()
             elif self._spans:
                 self._open(self._spans.popleft())
             elif is_final and self._partial:
@@ -233,6 +239,15 @@ class _LogReader:
             self.close()
             self._file, self._times = files
             self._offset, self._end = span.start, span.end
+        else:
+            self._report_gap()
+
+    def _report_gap(self) -> None:
+        """Add a line of swarmd's own, because the subscriber cannot see the node's log."""
+        if self._last and self._last.data != _GAP:
+            self._partial = b""
+            self._last = self._last._replace(data=_GAP)
+            self.passages.append(self._last)
 
     def _newer_spans(self) -> list[Span]:
         try:
@@ -250,6 +265,7 @@ class _LogReader:
             spans = spans[position if is_truncated else position + 1 :]
         elif current:
             spans = [span for span in spans if span.modified >= current.st_mtime]
+            self._may_have_gap = len(spans) > 1
         return [replace(span, end=sys.maxsize) for span in spans]
 
     def _split(self, chunk: bytes) -> None:
@@ -281,6 +297,7 @@ class _LogReader:
             for (_, time), (start, end) in zip(entries, bounds, strict=True)
             if start < end and self._since <= time <= self._until
         ]
+        self._last = self.passages[-1] if self.passages else self._last
 
     def _find_times(self, start: int, end: int) -> list[tuple[int, float]]:
         """Return the index entries of a range. Data without one has the file's mtime."""

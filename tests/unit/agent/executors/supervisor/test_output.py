@@ -235,3 +235,25 @@ async def test_log_continues_after_an_operator_has_cleared_it(tmp_path: Path, cl
     log.close()
     lines = await read(tmp_path, since=times.timestamp(2))
     assert [Line(OUT, 4, b"new\n"), Line(OUT, 5, b"new\n")] == lines
+
+
+@pytest.mark.parametrize("has_queued_files", [False, True])
+async def test_follower_that_falls_behind_reports_the_gap(tmp_path: Path, has_queued_files) -> None:
+    path = tmp_path / "stdout.log"
+
+    def write(*numbers: int) -> None:
+        write_log(path, *((number, f"{number}\n") for number in numbers), backups=2, size=2)
+
+    write(*([1, 2, 3] if has_queued_files else [1]))
+    async with follow(tmp_path) as blocks:
+        received = [(await anext(blocks)).data]
+        if has_queued_files:  # The reader has opened the second file, and listed the third.
+            os.link(path, tmp_path / "inode")
+        write(4, 5, 6, 7)
+        if has_queued_files:  # As on ext4, a new file gets the inode of a deleted one.
+            (tmp_path / "inode").write_text("7\n")
+            (tmp_path / "inode").replace(path)
+        while not received[-1].endswith(b"7\n"):
+            received.append((await next_line(blocks))[1])
+    first = b"1\n2\n" if has_queued_files else b"1\n"
+    assert first + output._GAP + b"5\n6\n7\n" == b"".join(received)
