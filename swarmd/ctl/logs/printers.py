@@ -1,5 +1,6 @@
 """Print log messages as text with a prefix, or as JSON."""
 
+import codecs
 import itertools
 import json
 import sys
@@ -18,7 +19,7 @@ from swarmd.ctl.output import words
 from swarmd.ctl.output.render import is_terminal, use_color
 from swarmd.ctl.output.table import printable
 from swarmd.rules import labels
-from swarmd.rules.runtime.log_blocks import Origin, Passage
+from swarmd.rules.runtime.log_blocks import MAX_LINE_BYTES, Origin, Passage
 
 _COLORS: Final = ("cyan", "yellow", "green", "magenta", "blue", "bright_cyan", "bright_yellow")
 _SHORT_ID_LENGTH: Final = 12
@@ -213,6 +214,9 @@ class TextPrinter:
 class JsonPrinter:
     """A log printer that writes one JSON object per line to stdout."""
 
+    def __init__(self) -> None:
+        self._incomplete: dict[tuple[str, int], bytes] = {}  # by task ID and stream
+
     async def show(self, passages: Sequence[Passage]) -> None:
         encode = json.JSONEncoder(ensure_ascii=False).encode
         for passage in passages:
@@ -224,8 +228,17 @@ class JsonPrinter:
                 "stream": "stderr" if passage.stream == _STDERR else "stdout",
             }
             start = encode(record).removesuffix("}")
-            texts = (encode(line.decode(errors="replace")) for line in passage.lines())
+            texts = (encode(self._decode(passage, line)) for line in passage.lines())
             sys.stdout.write("".join(f'{start}, "text": {text}}}\n' for text in texts))
+
+    def _decode(self, passage: Passage, line: bytes) -> str:
+        """Decode a line. A character at the end of a fragment moves to the next one."""
+        source = passage.origin.task_id, passage.stream
+        data = self._incomplete.pop(source, b"") + line
+        text, size = codecs.utf_8_decode(data, "replace", len(line) < MAX_LINE_BYTES)
+        if size < len(data):
+            self._incomplete[source] = data[size:]
+        return text
 
     def flush(self) -> None:
         sys.stdout.flush()

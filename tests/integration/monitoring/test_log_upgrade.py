@@ -26,8 +26,9 @@ directory, slot = Path(sys.argv[1]), os.environ["SLOT"]
 number = len(list(directory.glob(slot + "-*")))
 rng = random.Random(f"{{slot}} {{number}}")
 for _ in range(300):
-    size = rng.choices([0, 30, 300, 20_000], [5, 70, 24, 1])[0]
+    size = rng.choices([0, 30, 300, 10_000], [5, 70, 24, 1])[0]
     line, stream = rng.randbytes(size).replace(b"\\n", b" ") + b"\\n", rng.choice([1, 1, 2])
+    line = line if size < 1000 else line.hex().encode() + b"\\n"  # JSON split characters in 0.8.0
     cut = rng.choice([0, 0, 0, size // 2])
     for part in (line[:cut], line[cut:]):
         os.write(stream, part)

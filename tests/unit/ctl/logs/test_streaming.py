@@ -1,5 +1,6 @@
 """Tests for log flags and log output."""
 
+import json
 import time
 
 import click
@@ -7,9 +8,10 @@ import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd import api
-from swarmd.ctl.logs.printers import TextPrinter
+from swarmd.ctl.logs.printers import JsonPrinter, TextPrinter
 from swarmd.ctl.logs.streaming import subscription_options
 from swarmd.rules.runtime import task_logs
+from swarmd.rules.runtime.log_blocks import MAX_LINE_BYTES
 from tests.support.objects.log_lines import ERR, passage
 
 FLAGS = {"follow": False, "tail": "all", "since": None, "until": None, "streams": ()}
@@ -125,3 +127,11 @@ async def test_merged_streams_of_a_task_do_not_share_a_line(capfdbinary):
     await printer.show([passage("a", 0, b"working"), passage("a", 0, b"crash\n", ERR)])
     printer.flush()
     assert capfdbinary.readouterr() == (b"a: working\na: crash\n", b"")
+
+
+async def test_json_splits_a_long_line_between_characters(capsys):
+    data = ("é€😀" * 10_000 + "\n").encode()
+    parts = [passage("a", 0, data[:MAX_LINE_BYTES]), passage("a", 0, data[MAX_LINE_BYTES:])]
+    await JsonPrinter().show(parts)
+    texts = [json.loads(line)["text"] for line in capsys.readouterr().out.splitlines()]
+    assert (6, data.decode()) == (len(texts), "".join(texts))
