@@ -143,10 +143,13 @@ def _search(
             samples[name].append(time.monotonic() - begin)
             if int(found) != case.lines:
                 raise click.ClickException(f"{name} printed {found.strip()} of {case.lines} lines")
+    peak = 0
     with psutil.Popen(commands["swarmd"], stdout=subprocess.DEVNULL) as process:
-        usage = os.wait4(process.pid, 0)[2]
+        while size := process.memory_info().rss:  # ru_maxrss would include this process
+            peak = max(peak, size)
+            time.sleep(0.005)
     medians = {name: statistics.median(values) for name, values in samples.items()}
-    return medians, usage.ru_maxrss / 1024
+    return medians, peak / (1 << 20)
 
 
 def _follow(command: Command) -> float:
