@@ -12,8 +12,8 @@ from swarmd.common.text import strip_colors
 from swarmd.ctl.daily.status import Answer
 from swarmd.ctl.json_base import Fields
 from swarmd.ctl.json_messages import ListProgramsResponse, Program
-from swarmd.ctl.output import words
 from swarmd.errors import UnknownNameError
+from swarmd.rules.display import words
 from swarmd.state.state_dir import StateDir
 
 _ENGINE_PROBLEMS: Final = ("processes", "containers")

@@ -6,6 +6,7 @@ from swarmd import api
 from swarmd.api.protos.revisions_pb2 import ListRevisionsRequest, RestoreServiceRequest
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc.updates import Call, update_object
+from swarmd.rules.program_names import name_of
 from swarmd.rules.releases import revisions, rollbacks
 
 
@@ -15,6 +16,14 @@ async def find_target(releases: Any, service: api.Service) -> rollbacks.Target:
     if refusal := chosen.refusal or chosen.nothing_to_undo:
         raise FailedPreconditionError(refusal)
     return rollbacks.Target(chosen.spec, chosen.number, chosen.is_previous)
+
+
+async def find_release(releases: Any, service: api.Service) -> rollbacks.Target:
+    """Return the target, but refuse one that undoes only a restart, a stop or a change of scale."""
+    target = await find_target(releases, service)
+    if target.is_previous and revisions.is_same(target.spec, service.spec):
+        raise FailedPreconditionError(f"{name_of(service)} has no earlier release to roll back to")
+    return target
 
 
 async def roll_back(

@@ -20,9 +20,9 @@ from swarmd.ctl.client.image_digests import SpecChange
 from swarmd.ctl.client.references import add_references
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.output.words import listed
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.features.artifacts import limits
+from swarmd.rules.display.words import listed
 from swarmd.rules.labels import OMITTED_FILES
 from swarmd.rules.releases import artifacts
 from swarmd.rules.releases.artifact_sources import UPLOAD, Source, parse_directory

@@ -29,8 +29,8 @@ from swarmd.ctl.output.render import (
     quiet_option,
     show_details,
 )
-from swarmd.ctl.output.words import brief_error
 from swarmd.ctl.views.task_table import FILTERS, NamedTask, ps_options, show_ps
+from swarmd.rules.display.words import brief_error
 
 _State = api.TaskState
 _MAX_ERROR_LENGTH = 60

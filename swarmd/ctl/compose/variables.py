@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from swarmd.common import masking
 from swarmd.ctl.compose.errors import ComposeError, KeyPath
-from swarmd.ctl.output.words import LITERAL_BRACES
+from swarmd.rules.display.words import LITERAL_BRACES
 from swarmd.rules.runtime.expansion import MAX_DEPTH, uses_operand
 
 _NAME: Final = "[_a-zA-Z][_a-zA-Z0-9]*"

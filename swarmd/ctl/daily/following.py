@@ -20,9 +20,9 @@ from swarmd.ctl.json_messages import (
     Progress,
     StartDeploymentResponse,
 )
-from swarmd.ctl.output import words
-from swarmd.ctl.output.render import echo_wrapped, warn_wrapped
+from swarmd.ctl.output.render import daily_command, echo_wrapped, warn_wrapped
 from swarmd.errors import ExitStatus, SwarmError
+from swarmd.rules.display import outcomes, words
 
 _PAST: Final = {"start": "Started", "stop": "Stopped", "restart": "Restarted", "change": "Changed"}
 _OUTPUT_LINES: Final = 10
@@ -96,7 +96,7 @@ class Operation:
         self._manager = manager
         self._verb = verb
         self._subject = subject
-        self._status = words.command("status" if names[1:] else f"status {names[0]}")
+        self._status = daily_command("status" if names[1:] else f"status {names[0]}")
         self._timeout = timeout
         self._calls = _Calls(manager, timeout or None)
         self._began_at = time.monotonic()
@@ -152,12 +152,11 @@ class Operation:
             echo_wrapped(f"{_PAST[self._verb]} {self._subject} in {seconds:.1f} s")
             return ExitStatus.CLEAN
         if shows_output:
-            restart = words.command(f"restart {self._subject}")
+            restart = daily_command(f"restart {self._subject}")
             echo_wrapped(f"Nothing changed: {self._subject} already has this command and options")
             echo_wrapped(f"If you have edited its code, run `{restart}` to load it")
             return ExitStatus.CLEAN
-        remarks = [f"{item.name} {item.remark or 'is not running'}" for item in deployment.members]
-        echo_wrapped(f"Nothing to {self._verb}: {words.listed(remarks)}")
+        echo_wrapped(outcomes.describe_unchanged(self._verb, deployment))
         return ExitStatus.FAILED if self._verb == "restart" else ExitStatus.CLEAN
 
     def _show_first_output(self) -> None:
@@ -169,23 +168,20 @@ class Operation:
         for line in program.details.output[:_OUTPUT_LINES]:
             echo_wrapped(line.text.expandtabs(), "  | ")
         if program.details.output[_OUTPUT_LINES:]:
-            echo_wrapped(f"`{words.command(f'logs {self._subject}')}` shows the rest", "  ")
+            echo_wrapped(f"`{daily_command(f'logs {self._subject}')}` shows the rest", "  ")
 
     def _report_failure(self, deployment: Deployment) -> None:
         if not deployment.failures:
             echo_wrapped(words.brief_error(deployment.cause), err=True)
         for failure in deployment.failures:
-            echo_wrapped(words.brief_error(failure.message), err=True)
             output = self._output_of(failure, deployment.meta.created_at)
-            for line in output:
-                echo_wrapped(line.expandtabs(), "  | ", err=True)
-            for hint in words.release_hint(output, is_read_only=failure.read_only_release):
-                echo_wrapped(hint, err=True)
+            for text, prefix in outcomes.describe_failure(failure, output):
+                echo_wrapped(text, prefix, err=True)
         if skipped := [member.name for member in deployment.members if member.pending]:
             self._notify(f"Not {_PAST[self._verb].lower()}: {', '.join(skipped)}")
         advice = f"see `{self._status}`"
         if deployment.members[0].change == "CREATE":
-            remove = words.command(f"rm {self._subject}")
+            remove = daily_command(f"rm {self._subject}")
             advice = f"correct this command or run `{remove}`"
             if self._read(deployment.members[0].name).state.state != "failed":
                 advice = f"swarmd keeps trying until you {advice}"
@@ -196,8 +192,8 @@ class Operation:
         self._notify(f"Failed to {self._verb} {self._subject}: {advice}")
 
     def _output_of(self, failure: DeploymentFailure, since: float) -> Sequence[str]:
-        """Return the stored output, or the current one if that was late or needs another role."""
-        if not failure.task_id or list(failure.output) not in ([], ["REDACTED"]):
+        """Return the stored output, or else the current one."""
+        if not outcomes.lacks_output(failure):
             return failure.output
         if self._verb == "change":  # the current output may be that of another revision
             return failure.output

@@ -15,11 +15,11 @@ from swarmd.ctl.daily import shell_path
 from swarmd.ctl.json_base import Fields
 from swarmd.ctl.json_client import Manager
 from swarmd.ctl.json_messages import GetStartedProgramResponse
-from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_lines, echo_wrapped, warn_wrapped, wrap_text
 from swarmd.ctl.release_links import leads_to
 from swarmd.errors import AlreadyExistsError, InvalidArgumentError
 from swarmd.rpc.local_socket import invoking_user
+from swarmd.rules.display import words
 
 _MONITOR: Final = "2s"  # how long a start or restart waits to see that the program keeps running
 _MAX_VARIABLES: Final = 8

@@ -15,10 +15,10 @@ from swarmd.ctl.daily.following import Operation
 from swarmd.ctl.json_base import Fields
 from swarmd.ctl.json_client import Manager, connect, names_argument, reporting_errors
 from swarmd.ctl.json_messages import GetTargetsResponse, Target
-from swarmd.ctl.output import words
-from swarmd.ctl.output.render import echo_wrapped
+from swarmd.ctl.output.render import daily_command, echo_wrapped
 from swarmd.ctl.settings import Settings, current_settings
 from swarmd.errors import ExitStatus, UnknownNameError
+from swarmd.rules.display import words
 from swarmd.state import locations
 
 PROGRAM_LINE: Final = "swarmd.program_line"
@@ -52,7 +52,7 @@ class StartCommand(SwarmCommand):
         if ctx.meta[_FLAGS] and PROGRAM_LINE not in ctx.meta:
             given = (item for item in options if item.name in ctx.meta[_FLAGS])
             flag = next(text for text in next(given).opts if text.startswith("--"))
-            ctx.fail(f"{flag} needs the command too: `{words.command(_USAGE)}`.")
+            ctx.fail(f"{flag} needs the command too: `{daily_command(_USAGE)}`.")
         return rest
 
     def load_service_options(self, ctx: click.Context) -> list[click.Parameter]:
@@ -126,7 +126,7 @@ def run(verb: str, names: Sequence[str], timeout_seconds: float | None) -> NoRet
     with reporting_errors():
         if line is not None:
             if not line or len(names) != 1 or not names[0].strip():
-                ctx.fail(f"Expected `{words.command(_USAGE)}`.")
+                ctx.fail(f"Expected `{daily_command(_USAGE)}`.")
             if settings.hosts:
                 ctx.fail("A command runs on this host, so it cannot be sent to a remote cluster.")
             sys.exit(_start_program(settings, names[0], line, ctx.meta.get(_FLAGS, {}), timeout))
@@ -204,7 +204,7 @@ def _find(manager: Manager, verb: str, names: Sequence[str]) -> GetTargetsRespon
     except UnknownNameError as error:
         if verb != "start":
             raise
-        usage = words.command(_USAGE)
+        usage = daily_command(_USAGE)
         raise UnknownNameError(f"{error}\nTo add a program, run `{usage}`") from error
 
 

@@ -16,8 +16,7 @@ from typing import Final
 import click
 
 from swarmd.api.protos.revisions_pb2 import FileChoices
-from swarmd.ctl.output import words
-from swarmd.ctl.output.render import echo_wrapped, is_interactive, warn_wrapped
+from swarmd.ctl.output.render import daily_command, echo_wrapped, is_interactive, warn_wrapped
 from swarmd.ctl.stacks import file_effects
 from swarmd.ctl.stacks.sources import Sources
 from swarmd.errors import FailedPreconditionError, SwarmError
@@ -98,14 +97,14 @@ class Chooser:
 
     def _add_override(self, sources: Sources) -> Sources:
         first = shlex.quote(sources.paths[0])
-        skip = words.command(f"deploy {first}")
+        skip = daily_command(f"deploy {first}")
         if self.choices.HasField("override"):
             advice = f"run `{skip}` on a terminal to do without it"
             paths = self._recall("override", sources, advice)
             return replace(sources, paths=(*sources.paths, *paths))
         for path in _find_override(sources):
             candidate = replace(sources, paths=(*sources.paths, path))
-            use = f"run `{words.command(f'deploy {first} {shlex.quote(path)}')}`"
+            use = f"run `{daily_command(f'deploy {first} {shlex.quote(path)}')}`"
             env_paths = sources.env_paths or _find_dotenv(sources)
             effect = file_effects.of_override(sources, candidate, env_paths)
             if self._accepts("override", path, effect, use, f"run `{skip}`"):

@@ -2,7 +2,6 @@
 
 import click
 
-from swarmd import api
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.programs import read_names
 from swarmd.ctl.command_line.click_extensions import SwarmCommand
@@ -11,21 +10,19 @@ from swarmd.ctl.commands.service.releases import roll_back_service
 from swarmd.ctl.commands.service.waiting import wait_for
 from swarmd.ctl.commands.stack.releases import roll_back_stack
 from swarmd.ctl.json_client import complete_names, names_argument
-from swarmd.ctl.output import words
-from swarmd.ctl.output.render import echo_wrapped
+from swarmd.ctl.output.render import daily_command, echo_wrapped
 from swarmd.ctl.rollout import unmanaged_code
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.stacks.removal import remove
 from swarmd.ctl.supervisord import detection
 from swarmd.errors import (
     ExitStatus,
-    FailedPreconditionError,
     InvalidArgumentError,
     UnknownNameError,
 )
 from swarmd.rpc import rollbacks
+from swarmd.rules.display import words
 from swarmd.rules.program_names import Match, name_of
-from swarmd.rules.releases import revisions
 
 
 def _parse_revision(ctx: click.Context, param: click.Parameter, text: str | None) -> object:
@@ -69,7 +66,7 @@ async def rollback(
         )
         return await roll_back_stack(control, match.name, revision or 0, options)
     if revision is None:
-        await _require_earlier_release(control, match.services[0])
+        await rollbacks.find_release(control.releases, match.services[0])
     target, changes = await roll_back_service(control, match.services[0], revision)
     status = await wait_for(control, changes, Options(timeout_seconds=timeout_seconds))
     if status is None:
@@ -115,14 +112,6 @@ def _whole(match: Match, action: str) -> Match:
     if match.replica:
         raise InvalidArgumentError(
             f"{match.name} is a replica, which cannot be {action} alone: name"
-            f" {name_of(match.services[0])}, or run `{words.command(f'stop {match.name}')}`"
+            f" {name_of(match.services[0])}, or run `{daily_command(f'stop {match.name}')}`"
         )
     return match
-
-
-async def _require_earlier_release(control: Control, service: api.Service) -> None:
-    """Refuse to undo only a restart, a stop or a change of scale, as Docker's rollback would."""
-    target = await rollbacks.find_target(control.releases, service)
-    is_same = target.is_previous and revisions.is_same(target.spec, service.spec)
-    if is_same:
-        raise FailedPreconditionError(f"{name_of(service)} has no earlier release to roll back to")

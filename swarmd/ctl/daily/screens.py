@@ -7,10 +7,9 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from swarmd.ctl.json_messages import Details, Program
-from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_lines, table_lines, wrap_text
 from swarmd.ctl.output.table import Colored
-from swarmd.rules.display import commits
+from swarmd.rules.display import commits, words
 
 _OUTPUT_LINES: Final = 8
 _SCREEN_LINES: Final = 22
@@ -173,7 +172,7 @@ def _facts(program: Program) -> Iterator[tuple[str, str]]:
     for index, event in enumerate(details.exits):
         yield (
             "" if index else "Exits",
-            f"{words.clock(event.entry.at)} {words.event_details(event)}",
+            f"{words.clock(event.entry.at)} {words.event_details(event, event.entry.at)}",
         )
     if not details.exits and (failure := state.last_failure):  # the journal no longer has it
         yield "Exits", f"{words.clock(failure.at)} {words.brief_error(failure.err)}"

@@ -10,8 +10,7 @@ from pathlib import Path
 
 from swarmd.api.protos.revisions_pb2 import ListStackRevisionsResponse
 from swarmd.ctl import release_links
-from swarmd.ctl.output import words
-from swarmd.ctl.output.render import warn_wrapped
+from swarmd.ctl.output.render import daily_command, warn_wrapped
 from swarmd.ctl.release_links import are_releases, has_link, leads_to, resolve
 from swarmd.errors import FailedPreconditionError, InvalidArgumentError
 
@@ -94,7 +93,7 @@ def warn_about_copies(name: str, directory: Path, stacks: Mapping[str, str]) -> 
         if stack != name and (name not in stacks or _has_default_name(stack, Path(stacks[stack]))):
             warn_wrapped(
                 f"stack {stack} also runs this project, from {stacks[stack]}. If {name} replaces"
-                f" it, run `{words.command(f'rm {stack}')}`"
+                f" it, run `{daily_command(f'rm {stack}')}`"
             )
 
 

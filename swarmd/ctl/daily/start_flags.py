@@ -19,13 +19,13 @@ from swarmd.ctl.commands.service.flags.service_mode import set_mode
 from swarmd.ctl.commands.service.flags.service_spec import merge
 from swarmd.ctl.daily import new_program, shell_path
 from swarmd.ctl.daily.new_program import Spec
-from swarmd.ctl.output import words
 from swarmd.ctl.output.render import warn_wrapped
 from swarmd.ctl.settings import Settings
 from swarmd.ctl.stacks import file_variables
 from swarmd.ctl.values import PairStrings, WholeString, flatten
 from swarmd.errors import FailedPreconditionError
 from swarmd.rules import labels
+from swarmd.rules.display import words
 from swarmd.rules.runtime import secret_env
 from swarmd.rules.settings import options, service_warnings, spec_defaults
 from swarmd.system import time_zone

@@ -20,12 +20,11 @@ from swarmd.ctl.json_messages import (
     ListProgramsResponse,
     Target,
 )
-from swarmd.ctl.output import words
-from swarmd.ctl.output.render import echo_wrapped, warn_wrapped
+from swarmd.ctl.output.render import daily_command, echo_wrapped, warn_wrapped
 from swarmd.ctl.output.table import printable_text
 from swarmd.ctl.settings import current_settings
 from swarmd.errors import ExitStatus, UnavailableError
-from swarmd.rules.display import commits
+from swarmd.rules.display import commits, words
 
 _WATCH_SECONDS: Final = 1.0
 _MAX_DOMAIN_ERRORS: Final = 3
@@ -136,7 +135,7 @@ class Answer:
         if not (counts := screens.count_states(self.programs)):
             if self.is_partial:
                 return "swarmd is ready, and runs no programs on this server"
-            return f"No programs yet. Start one with `{words.command('start NAME -- COMMAND')}`"
+            return f"No programs yet. Start one with `{daily_command('start NAME -- COMMAND')}`"
         if self.is_partial:
             return f"No problems on this server: {counts}"
         if screens.are_stopped(self.programs):

@@ -11,7 +11,7 @@ from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.reconnection import optional
 from swarmd.ctl.client.resolve import list_all
 from swarmd.ctl.logs.sources import has_lines
-from swarmd.ctl.output import words
+from swarmd.rules.display import words
 from swarmd.rules.program_names import name_of
 
 _PYTHON: Final = re.compile(

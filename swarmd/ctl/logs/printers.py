@@ -15,10 +15,10 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache, display_name
-from swarmd.ctl.output import words
 from swarmd.ctl.output.render import is_terminal, use_color
 from swarmd.ctl.output.table import printable
 from swarmd.rules import labels
+from swarmd.rules.display import words
 from swarmd.rules.runtime.log_blocks import MAX_LINE_BYTES, Origin, Passage
 
 _COLORS: Final = ("cyan", "yellow", "green", "magenta", "blue", "bright_cyan", "bright_yellow")

@@ -20,11 +20,11 @@ from swarmd.ctl.client.reconnection import wait_for_manager
 from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.logs.buffering import suggest_unbuffered
-from swarmd.ctl.logs.order import in_order
 from swarmd.ctl.logs.printers import JsonPrinter, TextPrinter, create_printer
 from swarmd.ctl.logs.sources import Sources, find_sources
 from swarmd.ctl.logs.times import parse_time
 from swarmd.errors import ExitStatus
+from swarmd.rpc.log_streams import in_order
 from swarmd.rules.runtime import log_blocks, task_logs
 from swarmd.rules.runtime.log_order import ReplicaTails
 from swarmd.rules.runtime.log_positions import LogPositions

@@ -139,6 +139,12 @@ def _truncate(text: str, width: int) -> str:
     return text
 
 
+def daily_command(text: str) -> str:
+    """Prefix a daily command with the program that the user is running."""
+    ctx = click.get_current_context(silent=True)
+    return f"{'swarmd' if ctx and ctx.find_root().info_name == 'swarmd' else 'swarmctl'} {text}"
+
+
 def echo_wrapped(text: str, prefix: str = "", *, err: bool = False) -> None:
     """Print the lines of `wrap_text`."""
     click.echo("\n".join(wrap_text(text, prefix)), err=err)

@@ -9,11 +9,10 @@ import click
 from swarmd.api import times
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.ctl.command_line.warning import WARNING_PREFIX, format_warning
-from swarmd.ctl.output import words
-from swarmd.ctl.output.render import echo_wrapped, to_json
+from swarmd.ctl.output.render import daily_command, echo_wrapped, to_json
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.options import Options
-from swarmd.rules.display import commits
+from swarmd.rules.display import commits, words
 from swarmd.rules.releases import deployments
 
 _CHANGES: Final = {
@@ -162,7 +161,7 @@ def show_outcome(deployment: Deployment, options: Options) -> None:
     elif options.is_daily:
         outcome = _describe_outcome(deployment)
         if deployment.state != Deployment.ROLLED_BACK:
-            outcome += f": see `{words.command(f'status {deployment.subject}')}`"
+            outcome += f": see `{daily_command(f'status {deployment.subject}')}`"
         _echo_error(outcome)
     else:
         _echo_error(_describe_outcome(deployment))

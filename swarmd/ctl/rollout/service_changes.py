@@ -13,13 +13,13 @@ from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.reconnection import optional
 from swarmd.ctl.client.resolve import list_all
 from swarmd.ctl.command_line.warning import format_warning
-from swarmd.ctl.output import words
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout import following
 from swarmd.ctl.rollout.advice import describe_recovery, explain_wait
 from swarmd.ctl.rollout.advisor import warn_of_node_problems
 from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.unclean_stops import UncleanStops
+from swarmd.rules.display import words
 from swarmd.rules.display.next_run import format_next_run
 from swarmd.rules.display.runs import describe_last
 from swarmd.rules.jobs import runs

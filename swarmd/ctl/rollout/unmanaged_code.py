@@ -4,7 +4,8 @@ from collections.abc import Iterable
 
 from swarmd import api
 from swarmd.api import images, services
-from swarmd.ctl.output import words
+from swarmd.ctl.output.render import daily_command
+from swarmd.rules.display import words
 from swarmd.rules.lifecycle import stopping
 from swarmd.rules.program_names import name_of
 from swarmd.rules.releases.artifacts import runs_own_code
@@ -45,4 +46,4 @@ def _restart_command(own: list[api.Service]) -> str:
     names = [
         name_of(item) for item in own if not (services.is_job(item) or stopping.is_off(item.spec))
     ]
-    return f"`{words.command(' '.join(['restart', *names]))}`" if names else ""
+    return f"`{daily_command(' '.join(['restart', *names]))}`" if names else ""

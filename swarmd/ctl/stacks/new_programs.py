@@ -11,10 +11,9 @@ from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_named, list_stack_objects
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.stack import Stack
-from swarmd.ctl.output import words
 from swarmd.ctl.stacks import new_volumes
 from swarmd.errors import FailedPreconditionError
-from swarmd.rules.display import host_defaults
+from swarmd.rules.display import host_defaults, words
 from swarmd.rules.lifecycle import stopping
 from swarmd.rules.scheduling.engines import EngineKind
 

@@ -8,11 +8,11 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import images, nodes
 from swarmd.common.clock import Clock
-from swarmd.ctl.output import words
 from swarmd.ctl.stacks import local_engine
 from swarmd.errors import FailedPreconditionError
 from swarmd.features import docker_objects
 from swarmd.rules import labels, volumes
+from swarmd.rules.display import words
 
 _REPORT_SECONDS: Final = 25.0  # An agent lists its volumes every 20 seconds.
 

@@ -16,7 +16,6 @@ from swarmd.ctl.client.reconnection import optional
 from swarmd.ctl.client.resolve import list_stack_objects
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.stack import Stack
-from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.following import run_deployment
@@ -26,6 +25,7 @@ from swarmd.ctl.stacks import attempts, new_programs, obsolete
 from swarmd.ctl.stacks.deploy import DeploySettings, network_warnings, prepare
 from swarmd.ctl.stacks.dry_run import describe_deployment, list_differences
 from swarmd.features import git
+from swarmd.rules.display import words
 from swarmd.rules.settings import cluster_warnings
 
 

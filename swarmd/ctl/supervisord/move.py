@@ -26,7 +26,6 @@ from swarmd.api import tasks
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentRequest
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_named, list_stack_objects, list_tasks
-from swarmd.ctl.output import words
 from swarmd.ctl.output.render import echo_wrapped, warn_wrapped
 from swarmd.ctl.rollout.following import follow
 from swarmd.ctl.rollout.options import Options
@@ -48,6 +47,7 @@ from swarmd.ctl.supervisord.settings import EndpointSettings, server_url
 from swarmd.ctl.supervisord.source import Source
 from swarmd.errors import FailedPreconditionError, SwarmError
 from swarmd.rules import labels, supervisor_programs
+from swarmd.rules.display import words
 from swarmd.rules.lifecycle import stopping, task_restarts
 from swarmd.rules.settings import options as service_options
 from swarmd.state.mirror import read_report

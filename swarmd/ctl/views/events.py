@@ -11,13 +11,10 @@ from swarmd.api import times
 from swarmd.api.protos.journal_pb2 import ListJournalRequest, ListJournalResponse
 from swarmd.api.protos.programs_pb2 import ListEventsRequest
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.json_messages import ProgramEvent
 from swarmd.ctl.logs.times import parse_time
-from swarmd.ctl.output import words
 from swarmd.ctl.output.render import show_table
 from swarmd.ctl.views import explanations
-from swarmd.rules import json_form
-from swarmd.rules.display import journal
+from swarmd.rules.display import journal, words
 
 _DEFAULT_ROWS: Final = 20
 _MAX_ROWS: Final = 1000
@@ -50,7 +47,7 @@ async def show(
             words.clock(times.seconds(event.entry.at)),
             event.entry.what,
             event.subject.removeprefix(f"{stack}_"),
-            words.event_details(ProgramEvent(json_form.encode(event))),
+            words.event_details(event, times.seconds(event.entry.at)),
         )
         for event in response.events
     ]

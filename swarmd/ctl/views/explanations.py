@@ -16,11 +16,10 @@ from swarmd.api.protos.explain_pb2 import (
 from swarmd.api.protos.journal_pb2 import JournalEntry
 from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.api.protos.stats_pb2 import TaskStats
-from swarmd.ctl.output import words
 from swarmd.ctl.output.render import color_state, format_age, format_size
 from swarmd.ctl.output.table import Colored
 from swarmd.ctl.views import states
-from swarmd.rules.display import commits, errors, journal
+from swarmd.rules.display import commits, errors, journal, words
 from swarmd.rules.display import runs as display_runs
 from swarmd.rules.jobs import runs
 from swarmd.rules.jobs.due_times import LATE_SECONDS

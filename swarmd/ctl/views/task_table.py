@@ -25,10 +25,9 @@ from swarmd.ctl.output.render import (
     is_terminal,
     quiet_option,
 )
-from swarmd.ctl.output.words import brief_error
 from swarmd.ctl.views import states
 from swarmd.ctl.views.rows import format_task_ports, natural_sort_key, short_image
-from swarmd.rules.display.words import counted
+from swarmd.rules.display.words import brief_error, counted
 
 _TITLES: Final = {
     "ID": "ID",

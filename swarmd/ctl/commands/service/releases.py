@@ -27,6 +27,7 @@ from swarmd.ctl.views.rows import short_image
 from swarmd.rpc import rollbacks
 from swarmd.rpc.updates import send_update
 from swarmd.rules.display import commits
+from swarmd.rules.display.history import describe_action, describe_author
 from swarmd.rules.display.words import counted
 from swarmd.rules.releases import revisions
 from swarmd.rules.releases.rollbacks import nothing_to_undo
@@ -62,7 +63,7 @@ async def history(control: Control, service_name: str, *, diff: bool, output_for
         return
     for previous, revision in zip([None, *response.revisions], response.revisions, strict=False):
         note = revision.note
-        action, author = output.describe_action(note), output.describe_author(note)
+        action, author = describe_action(note), describe_author(note)
         age = format_age(note.time)
         click.echo(printable(f"Revision {revision.number}: {action} by {author}, {age}"))
         if revision.commit.id:

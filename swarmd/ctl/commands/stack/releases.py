@@ -14,6 +14,7 @@ from swarmd.ctl.rollout.following import run_deployment
 from swarmd.ctl.rollout.options import Options, deployment_options
 from swarmd.ctl.stacks import attempts
 from swarmd.errors import FailedPreconditionError
+from swarmd.rules.display.history import describe_changes
 from swarmd.rules.releases import deployments
 
 
@@ -28,13 +29,7 @@ async def history(control: Control, name: str, *, output_format: str) -> None:
     """
     request = messages.ListStackRevisionsRequest(name=name)
     response = await control.releases.ListStackRevisions(request)
-    changes = [
-        "; ".join(
-            f"{service.removeprefix(f'{name}_')}: {summary}"
-            for service, summary in sorted(revision.changes.items())
-        )
-        for revision in response.revisions
-    ]
+    changes = [describe_changes(name, revision) for revision in response.revisions]
     show_history(output_format, response, changes)
 
 
