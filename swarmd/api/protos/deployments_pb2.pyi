@@ -765,7 +765,7 @@ class StartDeploymentResponse(_message.Message):
 
     @_builtins.property
     def differences(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """For a SERVICE_CHANGE with a spec: one line for each setting that it changes."""
+        """For a SERVICE_CHANGE with a spec, or a preview: one line for each setting that it changes."""
 
     def __init__(
         self,

@@ -39,6 +39,11 @@ class DeploymentsStub:
                 request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.SerializeToString,
                 response_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
                 _registered_method=True)
+        self.GetRollbackPreview = channel.unary_unary(
+                '/swarmd.v1.Deployments/GetRollbackPreview',
+                request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.SerializeToString,
+                response_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
+                _registered_method=True)
         self.QueueDeployment = channel.unary_unary(
                 '/swarmd.v1.Deployments/QueueDeployment',
                 request_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.SerializeToString,
@@ -91,6 +96,13 @@ class DeploymentsServicer:
 
     def StartDeployment(self, request, context):
         """Starts a deployment, unless another one or a running migration is in the way.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetRollbackPreview(self, request, context):
+        """Returns the target, warnings and differences of a ROLLBACK, without making it. Since 0.9.0.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -169,6 +181,11 @@ def add_DeploymentsServicer_to_server(servicer, server):
                     request_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.FromString,
                     response_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.SerializeToString,
             ),
+            'GetRollbackPreview': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetRollbackPreview,
+                    request_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.FromString,
+                    response_serializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.SerializeToString,
+            ),
             'QueueDeployment': grpc.unary_unary_rpc_method_handler(
                     servicer.QueueDeployment,
                     request_deserializer=swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.FromString,
@@ -240,6 +257,33 @@ class Deployments:
             request,
             target,
             '/swarmd.v1.Deployments/StartDeployment',
+            swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.SerializeToString,
+            swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetRollbackPreview(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/swarmd.v1.Deployments/GetRollbackPreview',
             swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentRequest.SerializeToString,
             swarmd_dot_api_dot_protos_dot_deployments__pb2.StartDeploymentResponse.FromString,
             options,

@@ -33,6 +33,8 @@ class DeploymentsStub:
     def __new__(cls, channel: _aio.Channel) -> DeploymentsAsyncStub: ...
     StartDeployment: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.StartDeploymentRequest, _deployments_pb2.StartDeploymentResponse]
     """Starts a deployment, unless another one or a running migration is in the way."""
+    GetRollbackPreview: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.StartDeploymentRequest, _deployments_pb2.StartDeploymentResponse]
+    """Returns the target, warnings and differences of a ROLLBACK, without making it. Since 0.9.0."""
     QueueDeployment: _grpc.UnaryUnaryMultiCallable[_deployments_pb2.StartDeploymentRequest, _deployments_pb2.StartDeploymentResponse]
     """Makes a deployment or rollback the next one of its stack. Only the ID, action, subject, revision
     and session are read. The request that waited before fails.
@@ -61,6 +63,8 @@ class DeploymentsAsyncStub(DeploymentsStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     StartDeployment: _aio.UnaryUnaryMultiCallable[_deployments_pb2.StartDeploymentRequest, _deployments_pb2.StartDeploymentResponse]  # type: ignore[assignment]
     """Starts a deployment, unless another one or a running migration is in the way."""
+    GetRollbackPreview: _aio.UnaryUnaryMultiCallable[_deployments_pb2.StartDeploymentRequest, _deployments_pb2.StartDeploymentResponse]  # type: ignore[assignment]
+    """Returns the target, warnings and differences of a ROLLBACK, without making it. Since 0.9.0."""
     QueueDeployment: _aio.UnaryUnaryMultiCallable[_deployments_pb2.StartDeploymentRequest, _deployments_pb2.StartDeploymentResponse]  # type: ignore[assignment]
     """Makes a deployment or rollback the next one of its stack. Only the ID, action, subject, revision
     and session are read. The request that waited before fails.
@@ -92,6 +96,14 @@ class DeploymentsServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_deployments_pb2.StartDeploymentResponse, _abc.Awaitable[_deployments_pb2.StartDeploymentResponse]]:
         """Starts a deployment, unless another one or a running migration is in the way."""
+
+    @_abc_1.abstractmethod
+    def GetRollbackPreview(
+        self,
+        request: _deployments_pb2.StartDeploymentRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_deployments_pb2.StartDeploymentResponse, _abc.Awaitable[_deployments_pb2.StartDeploymentResponse]]:
+        """Returns the target, warnings and differences of a ROLLBACK, without making it. Since 0.9.0."""
 
     @_abc_1.abstractmethod
     def QueueDeployment(

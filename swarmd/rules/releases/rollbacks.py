@@ -10,7 +10,7 @@ from swarmd.errors import FailedPreconditionError
 from swarmd.rules.lifecycle import stopping
 from swarmd.rules.releases import canaries, revisions, spec_diff
 
-_ROLLBACKS: Final = (
+ROLLBACKS: Final = (
     RevisionNote.ROLLBACK,
     RevisionNote.AUTOMATIC_ROLLBACK,
     RevisionNote.STACK_ROLLBACK,
@@ -69,7 +69,7 @@ def choose(
     restored = map(as_restored, good)
     others = [item for item in restored if not revisions.is_same(item.spec, service.spec)]
     is_at_last_good = bool(good) and not (others and others[-1].number == good[-1].number)
-    if is_at_last_good and history[-1].note.cause in _ROLLBACKS:
+    if is_at_last_good and history[-1].note.cause in ROLLBACKS:
         raise FailedPreconditionError(
             f"{name} has already been rolled back, so it stays at revision {history[-1].number};"
             f" to go further back, {_advice(name, *(item.number for item in others[-1:]))}"

@@ -27,6 +27,7 @@ from workers.manager.deployments import (
     locks,
     outcomes,
     plans,
+    previews,
     restored_paths,
     staging,
     steps,
@@ -76,6 +77,24 @@ class DeploymentsApi(DeploymentsServicer):
         await stopped_stacks.prepare(self._store.view(), whole_stack, self._relay)
         # A large deployment takes several transactions, which must not depend on the client.
         return await asyncio.shield(self._start(request, context))
+
+    async def GetRollbackPreview(
+        self, request: messages.StartDeploymentRequest, context: Context
+    ) -> messages.StartDeploymentResponse:
+        _check_id(request)
+        if not request.subject or request.action != Deployment.ROLLBACK:
+            raise InvalidArgumentError("only the rollback of a stack has this preview")
+        origin = service_writes.get_origin(self._store.view(), context)
+
+        def begin(tx: WriteTx) -> Deployment:
+            plan = plans.Plan(tx, request, self._clock.now(), self._rng)
+            plan.begin(origin)
+            return plan.deployment
+
+        try:
+            return await self._store.update(partial(previews.preview, request.subject, begin))
+        except locks.Blocked as blocked:
+            return blocked.response
 
     async def QueueDeployment(
         self, request: messages.StartDeploymentRequest, context: Context

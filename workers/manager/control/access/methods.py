@@ -109,6 +109,7 @@ RULES: Final[dict[str, dict[str, Rule]]] = {
         "CancelDeployment": _change(requests.cancel_deployment),
         "GetDeploymentCheck": Rule(requests.check_deployment),
         "GetDeployment": _FILTERED,
+        "GetRollbackPreview": Rule(requests.start_deployment),
         "ListDeployments": _FILTERED,
         "QueueDeployment": Rule(requests.start_deployment),
         "RejectDeployment": Rule(requests.named_stack(_OPERATOR)),

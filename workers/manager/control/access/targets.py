@@ -45,6 +45,7 @@ _VERBS: Final = {
     "GetSecretMatch": "compare secret",
     "GetStartedProgram": "start a command as",
     "GetPreview": "preview a deployment",
+    "GetRollbackPreview": "preview a rollback",
     "Take": "take a backup",
     "Upload": "upload an artifact",
     "FindUpload": "upload an artifact",

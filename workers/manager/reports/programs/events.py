@@ -7,19 +7,15 @@ from swarmd import api
 from swarmd.api import services, times
 from swarmd.api.protos.journal_pb2 import JournalEntry
 from swarmd.api.protos.programs_pb2 import ProgramEvent
-from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackRevision
+from swarmd.api.protos.revisions_pb2 import Revision, StackRevision
 from swarmd.rules.display import errors
+from swarmd.rules.releases.rollbacks import ROLLBACKS
 from swarmd.store import ReadTx, by
 from workers.manager.common.history import stack_history
 from workers.manager.control.access import audit
 from workers.manager.reports.journal.entries import Category
 
 _COMMANDS: Final = ("exec", "copy", audit.REQUESTED)
-_ROLLBACKS: Final = (
-    RevisionNote.ROLLBACK,
-    RevisionNote.AUTOMATIC_ROLLBACK,
-    RevisionNote.STACK_ROLLBACK,
-)
 _LOOP_SECONDS: Final = 600.0  # failures that are further apart get their own rows
 
 
@@ -97,7 +93,7 @@ def _describe_revision(tx: ReadTx, revision: Revision) -> JournalEntry:
         text += ", which failed"
     return JournalEntry(
         at=note.time,
-        what="rolled back" if note.cause in _ROLLBACKS else "deployed",
+        what="rolled back" if note.cause in ROLLBACKS else "deployed",
         why=f"{text}: {', '.join(revision.changes)}" if revision.changes else text,
         service_id=revision.service_id,
         service_name=revision.spec.annotations.name,
