@@ -150,8 +150,14 @@ def _time_dashboard(revision: int) -> Results:
         request = partial(send, path.format(revision=revision, **values))
         yield f"GET /{path}", "swarmd", _time(request, samples=2)
     body = json.dumps({"id": ids["shop_app3"]}).encode()
+
+    def act(action: str) -> None:
+        state = send(action, body)
+        while "operation" in state:
+            state = send(f"operation/{state['operation']}?version={state['version']}")
+
     for action in ("restart", "stop", "start"):
-        yield f"POST /{action}", "swarmd", _time(partial(send, action, body), samples=1)
+        yield f"POST /{action}, until its outcome", "swarmd", _time(partial(act, action), samples=1)
 
 
 def _time(action: Callable[[], object], samples: int) -> float:

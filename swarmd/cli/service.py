@@ -5,6 +5,7 @@ import os
 import signal
 import time
 from collections.abc import Mapping
+from http.client import HTTPException
 from pathlib import Path
 from typing import Any
 
@@ -27,11 +28,13 @@ from swarmd.cli.options import (
 )
 from swarmd.cli.systemd import find_unit, installed_unit, prepare_unit
 from swarmd.cli.time_limits import shutdown_deadline
-from swarmd.config import NodeConfig
+from swarmd.config import ENGINE_API_SOCKET, NodeConfig
 from swarmd.ctl.boot import boot_advice, personal_unit
 from swarmd.ctl.command_line.warning import warn
 from swarmd.errors import ExitStatus
+from swarmd.ipc import dashboard_handover
 from swarmd.ipc.messages import MANAGER
+from swarmd.rpc.unix_http import UnixConnection
 from swarmd.state import locations, supervisords
 from swarmd.state.state_dir import StateDir, make_private, remove_file, supervisord_socket
 
@@ -197,8 +200,18 @@ def restart(config: Path | None, state_dir: Path, timeout: float) -> None:
                 from swarmd.cli import version_change  # noqa: PLC0415 - loads gRPC
 
                 stack.enter_context(version_change.switching(report, directory, timeout))
+            stack.enter_context(dashboard_handover.holding(directory, _start_web_process))
             lifecycle.stop_node(directory, time.monotonic() + timeout)
             lifecycle.start_node(supervisord, directory, saved, timeout, old_version=old_version)
+
+
+def _start_web_process(state_dir: StateDir) -> None:
+    """Send a request to the Engine API, whose first client starts that process."""
+    control = Path(NodeReport.read(state_dir).facts.get("control_api", "/"))
+    connection = UnixConnection(str(control.parent / ENGINE_API_SOCKET))
+    with contextlib.closing(connection), contextlib.suppress(OSError, HTTPException):
+        connection.request("HEAD", "/_ping")
+        connection.getresponse()
 
 
 def _warn_about_other_config(config: Path | None, node_context: click.Context) -> None:

@@ -1,7 +1,7 @@
 """Receive the output of several tasks in time order."""
 
 import time
-from collections.abc import AsyncIterable, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterable
 from typing import Final
 
 from swarmd import api
@@ -18,7 +18,7 @@ async def in_order(
     *,
     follow: bool,
     tails: ReplicaTails | None = None,
-) -> AsyncIterator[list[Passage]]:
+) -> AsyncGenerator[list[Passage], None]:
     """Yield the passages in sorted batches. An error is raised after all received ones.
 
     With `follow`, each response is sorted on its own, except for the backlog: those before the

@@ -9,6 +9,7 @@ import os
 import stat
 import tempfile
 import zlib
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -295,6 +296,16 @@ class StateDir:
         for path in (self.node_report.parent, self.tasks, self.supervisor):
             with contextlib.suppress(OSError):  # A node can run without these.
                 make_directory(path)
+
+
+@contextlib.contextmanager
+def short_socket_path(path: Path) -> Iterator[str]:
+    """Yield an equivalent path that fits in a socket address, however long its directory's is."""
+    directory = os.open(path.parent, os.O_PATH | os.O_DIRECTORY)
+    try:
+        yield f"/proc/self/fd/{directory}/{path.name}"
+    finally:
+        os.close(directory)
 
 
 def make_directory(directory: Path, mode: int = PRIVATE_DIR) -> None:

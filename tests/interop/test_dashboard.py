@@ -12,7 +12,16 @@ import pytest
 from tests.support.host.ports import free_port
 from tests.support.nodes.cluster import RealNode, wait
 from tests.support.servers.browser import Browser, browser, skip_reason
-from tests.support.servers.dashboard import enable_dashboard, link, open_dashboard, row, wait_text
+from tests.support.servers.dashboard import (
+    confirm,
+    create,
+    enable_dashboard,
+    link,
+    open_dashboard,
+    press_button,
+    row,
+    wait_text,
+)
 
 pytestmark = [
     pytest.mark.interop,
@@ -46,14 +55,8 @@ def page(node: RealNode) -> Iterator[Browser]:
         yield window
 
 
-def create(node: RealNode, name: str, script: str, replicas: int = 1) -> None:
-    args = ("service", "create", "--detach", "--name", name, "--replicas", str(replicas))
-    result = node.ctl(*args, "host", "sh", "-c", script)
-    assert result.returncode == 0, result.stderr
-
-
 def test_service_changes_appear_without_reload(node, page):
-    create(node, "web", "echo '<b>hello</b>'; exec sleep 1000", replicas=2)
+    create(node, "web", "echo '<b>hello</b>'; exec sleep 1000", "--replicas=2")
     page.wait(f"{row('web')}?.textContent.includes('2/2')")
     create(node, "broken", "echo 'Error: no such table'; exit 3")
     page.wait("document.querySelector('#top-problem').textContent.startsWith('broken is ')", 60)
@@ -71,18 +74,17 @@ def test_service_details_show_tasks_and_logs_and_allow_scaling(node, page):
     page.wait("document.querySelectorAll('#tasks tr').length === 2")
     page.wait("document.querySelector('#logs').innerText.includes('<b>hello</b>')")
     assert 0 == page.run("document.querySelectorAll('#logs b').length"), "logs must be escaped"
-    page.run("[...document.querySelectorAll('#actions button')][0].click()")
-    page.run(
-        "(document.querySelector('#count').value = 3, document.querySelector('#count').oninput())"
-    )
+    press_button(page, "Scale")
+    page.press("3")
     assert "swarmctl service scale web=3" == page.text("#command")
-    page.click("#confirm")
+    confirm(page)
     page.wait(f"{row('web')}?.textContent.includes('3/3')")
     page.click("#close")
 
 
 def test_service_panel_shows_command_usage_and_searchable_logs_in_time_order(node, page):
-    create(node, "ticker", "for i in 1 2 3; do echo tick $i; sleep 0.2; done; exec sleep 1000", 2)
+    script = "for i in 1 2 3; do echo tick $i; sleep 0.2; done; exec sleep 1000"
+    create(node, "ticker", script, "--replicas=2")
     page.wait(f"{row('ticker')}?.textContent.includes('2/2')", 60)
     page.run(f"{row('ticker')}.click()")
     page.wait("document.querySelectorAll('#logs time').length === 6", 60)
@@ -94,24 +96,20 @@ def test_service_panel_shows_command_usage_and_searchable_logs_in_time_order(nod
     for key in "K 3":
         page.press(key)
     assert sorted(line.split(" ", 1)[1] for line in page.text("#logs").splitlines()) == [
-        "1 | tick 3",
-        "2 | tick 3",
+        "ticker.1 | tick 3",
+        "ticker.2 | tick 3",
     ]
     assert page.text("#log-count") == "2 of 6 lines"
 
-    page.wait("document.querySelector('#usage').innerText.includes('MiB in 2 tasks')", 60)
+    page.wait("document.querySelector('#usage').innerText.includes('MiB in 2 replicas')", 60)
     assert page.run("document.querySelectorAll('#usage path').length") == 2
 
 
 def test_service_can_be_stopped_and_started(node, page):
     for action, expected in (("Stop", "stopped0/0"), ("Start", "2/2")):
-        buttons = "[...document.querySelectorAll('#actions button')]"
-        button = f"{buttons}.find(button => button.textContent === '{action}')"
-        page.wait(button, 60)
-        page.run(f"{button}.click()")
+        press_button(page, action)
         assert page.text("#command") == f"swarmd {action.lower()} ticker"
-        page.click("#confirm")
-        page.wait("!document.querySelector('#action-dialog').open", 60)
+        confirm(page)
         page.wait(f"{row('ticker')}.textContent.includes('{expected}')", 60)
     page.click("#close")
     assert node.ctl("service", "rm", "ticker").returncode == 0
@@ -183,7 +181,7 @@ def test_other_local_ports_receive_no_credential(node, page):
     page.wait("document.body?.innerText.includes('User-Agent')")
     names = {line.partition(":")[0] for line in page.text().lower().splitlines()}
     assert not names & {"cookie", "referer", "authorization"}
-    assert ["/", "", 0] == page.run("[location.pathname, location.search, localStorage.length]")
+    assert ["/", "", 0] == page.run("[location.pathname, location.search, sessionStorage.length]")
     page.open(dashboard)
     page.wait(row("echo"))
 
@@ -200,11 +198,11 @@ def test_foreign_host_read_only_link_and_revoked_session(node, page):
         viewer.wait("document.querySelectorAll('#tasks tr').length")
         assert 0 == viewer.run("document.querySelectorAll('#actions button').length")
         post = "'/stop', {method: 'POST', headers: {'Content-Type': 'application/json'}}"
-        assert "read-only" in viewer.run(f"{REQUEST.format(post)}.then(reply => reply.text())")
+        assert "read-only" in viewer.run(f"{REQUEST.format(post)}.catch(error => error.message)")
         logs = REQUEST.format("'/logs/' + location.hash.split('/')[1]")
         viewer.run(f"{logs}.then(reply => void reply.text().catch(() => window.aborted = true))")
         assert node.ctl("ui", "--end").returncode == 0
         viewer.wait("window.aborted")
         for window in (viewer, page):
             window.wait("document.querySelector('#top-problem').innerText.includes('has ended')")
-        assert 403 == viewer.run(REQUEST.format("'/live'") + ".then(response => response.status)")
+        assert 403 == viewer.run(REQUEST.format("'/live'") + ".catch(error => error.status)")

@@ -32,7 +32,7 @@ def test_previous_leader_and_lost_quorum(tmp_path):
             open_dashboard(page, new)
             wait_text(page, card("shop"), ".latest", "succeeded$")
             wait_text(page, row("shop_web"), ".memory", "MiB$")
-            wait_text(page, "document", "#totals", "^2 nodes · 2 services · 1 task running$")
+            wait_text(page, "document", "#totals", "^2 nodes · 2 services · 1 replica running$")
             wait_text(page, "document", "#managers", "old leader")
 
             with suspend(host_pids(old)):

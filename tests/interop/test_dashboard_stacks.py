@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from swarmd import api
+from swarmd.rules.display.words import brief_error
 from swarmd.rules.labels import STACK
 from tests.integration.deployments.stacks import ctl, write_release
 from tests.support.checkouts import commit_all
@@ -15,10 +16,14 @@ from tests.support.objects import builders
 from tests.support.servers.browser import Browser, browser, skip_reason
 from tests.support.servers.dashboard import (
     card,
+    confirm,
+    create,
     enable_dashboard,
     open_dashboard,
     overflows,
+    press_button,
     row,
+    texts,
     wait_text,
 )
 
@@ -27,7 +32,6 @@ pytestmark = [
     pytest.mark.skipif(bool(skip_reason()), reason=skip_reason()),
     pytest.mark.timeout(240),
 ]
-NAMES = "[...document.querySelectorAll('{}')].map(element => element.textContent)"
 
 
 @pytest.fixture(scope="module")
@@ -53,12 +57,6 @@ def remove_services(node, page):
     page.wait("!document.querySelector('.stack')")
 
 
-def create(node: RealNode, name: str, script: str, *flags: str) -> None:
-    args = ("service", "create", "--detach", f"--name={name}", *flags, "host", "sh", "-c", script)
-    result = node.ctl(*args)
-    assert result.returncode == 0, result.stderr
-
-
 def test_one_server_lists_programs_without_cluster_terms(node, page, tmp_path):
     script = f"mkdir {tmp_path}/started && exit 3; exec sleep 1000"
     create(node, "web", script, "--restart-delay=10ms")
@@ -80,14 +78,14 @@ def test_one_server_lists_programs_without_cluster_terms(node, page, tmp_path):
 def test_running_deployment_shows_progress_and_then_joins_the_history(node, page, tmp_path):
     ctl(node, f"{write_release(tmp_path, 1)} shop")
     create(node, "alone", "exec sleep 1000")
-    wait_text(page, card("shop"), ".latest", "^Last deployment: .* succeeded$")
+    wait_text(page, card("shop"), ".latest", "^Revision 1: create, .* succeeded$")
     wait_text(page, card("No stack"), ".service", "^alone")
-    assert ["shop", "No stack"] == page.run(NAMES.format(".stack h3"))
+    assert ["shop", "No stack"] == texts(page, ".stack h3")
     wait_text(page, row("shop_migrate"), ".state", "^complete$")
 
     migration = "until [ -e go ]; do sleep 0.1; done; echo '<b>no</b>' >&2; exit 3"
     ctl(node, f"{write_release(tmp_path, 2, migration)} --detach shop")
-    progress = "^running stack deploy started .* by .*shop_migrate 0 of 1 complete"
+    progress = "^running deploy started .* by .*shop_migrate 0 of 1 complete"
     wait_text(page, card("shop"), ".active", progress)
     wait_text(page, card("shop"), ".active", "shop_web waiting for an earlier step")
     page.run(f"{card('shop')}.querySelector('summary').click()")
@@ -95,9 +93,10 @@ def test_running_deployment_shows_progress_and_then_joins_the_history(node, page
     wait_text(page, card("shop"), ".latest", "failed$")
     assert "" == page.text(".active")
     listed = ctl(node, "deployment ls --format=json shop").stdout.splitlines()
-    history = page.run(NAMES.format(".history li"))
+    history = texts(page, ".history li")
     for shown, fields in zip(reversed(history), map(json.loads, listed), strict=True):
-        assert all(fields[name] in shown for name in ("State", "Action", "Author", "Cause"))
+        assert all(fields[name] in shown for name in ("State", "Author"))
+        assert brief_error(fields["Cause"]) in shown
     assert "<b>no</b>" in page.text(".history")
     assert not page.run("document.querySelector('.history b')"), "errors must be escaped"
     wait_text(page, row("shop_migrate"), ".state", "^failed$")
@@ -115,9 +114,13 @@ def test_rollback_buttons_name_their_target_and_skip_a_failed_release(node, page
     assert page.run("document.querySelector('#confirm').disabled")
     page.run("document.querySelector('#action-dialog').close()")
 
-    page.run("[...document.querySelectorAll('.history button')].at(-1).click()")
-    wait_text(page, "document", "#action-form", r"^Roll back shop to revision 1\? .*undo shop_web")
-    page.run("document.querySelector('#confirm').click()")
+    page.click("#close")
+    page.run(f"{card('shop')}.querySelector('summary').click()")
+    press_button(page, "Roll back to this", ".history", index=-1)
+    wait_text(
+        page, "document", "#action-form", r"^Roll back shop to revision 1\? .*shop_web: ~ env V"
+    )
+    confirm(page)
     wait_text(page, card("shop"), ".latest", r"\(?dashboard.* succeeded$")
     assert "rollback to 1" in ctl(node, "stack history shop").stdout
 
@@ -183,5 +186,5 @@ def test_200_services_can_be_searched_and_fit_a_narrow_window(node, page):
         assert not phone.run("document.querySelector('h3 i')"), "names must be escaped"
         for key in "/stack17":
             phone.press(key)
-        assert ["stack17"] == phone.run(NAMES.format(".stack h3"))
+        assert ["stack17"] == texts(phone, ".stack h3")
         assert 10 == phone.run("document.querySelectorAll('.service').length")

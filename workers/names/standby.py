@@ -15,7 +15,6 @@ import os
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
@@ -23,7 +22,7 @@ from swarmd.common.clock import SystemClock
 from swarmd.common.concurrency import wait_event
 from swarmd.launcher import python_command
 from swarmd.state.dns_clients import DnsClients
-from swarmd.state.state_dir import StateDir
+from swarmd.state.state_dir import StateDir, short_socket_path
 from workers.names.server import Server, Sockets
 from workers.names.setup import create_resolver, load_snapshot
 from workers.names.shared_address import SharedAddress
@@ -65,14 +64,8 @@ def take_over(state_dir: StateDir) -> Sockets | None:
     return socket.socket(fileno=udp), socket.socket(fileno=tcp)
 
 
-@contextlib.contextmanager
-def _socket_path(state_dir: StateDir) -> Iterator[str]:
-    """Yield a path in the agent's private directory that fits in a socket address."""
-    directory = os.open(state_dir.dns_clients.parent, os.O_PATH | os.O_DIRECTORY)
-    try:
-        yield f"/proc/self/fd/{directory}/{_SOCKET_NAME}"
-    finally:
-        os.close(directory)
+def _socket_path(state_dir: StateDir) -> contextlib.AbstractContextManager[str]:
+    return short_socket_path(state_dir.dns_clients.with_name(_SOCKET_NAME))
 
 
 async def _serve(state_dir: StateDir, listener: socket.socket, sockets: Sockets) -> None:

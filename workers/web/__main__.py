@@ -13,6 +13,7 @@ from swarmd.errors import CannotBootError
 from swarmd.ipc.environment import LISTENERS, USER_LISTENERS
 from swarmd.ipc.messages import Ready
 from swarmd.ipc.parent_link import ParentLink
+from swarmd.state.state_dir import StateDir
 from workers.common.program import run_worker
 from workers.web.dashboard.launcher import DashboardLauncher
 from workers.web.engine_api.app import EngineApi
@@ -25,10 +26,12 @@ IDLE_SECONDS: Final = 300.0
 async def main(link: ParentLink) -> None:
     """Serve the inherited listeners until the server is idle or this task is cancelled."""
     clock = SystemClock()
-    server = Server(clock, IDLE_SECONDS)
+    server, state_dir = Server(clock, IDLE_SECONDS), StateDir(link.config.state_dir)
     # Users with a role have their own connection to the manager, so they cannot block admins.
     async with Host(link.config) as host, Host(link.config) as user_host:
-        routes = DashboardLauncher(server, host, user_host, clock).routes
+        dashboard = DashboardLauncher(server, host, user_host, clock)
+        dashboard.take_over(state_dir)
+        routes = dashboard.routes
         api, user_api = EngineApi(host, *routes), EngineApi(user_host, *routes)
         for listener in _inherit(LISTENERS):
             is_unix = listener.family == socket.AF_UNIX
@@ -41,6 +44,7 @@ async def main(link: ParentLink) -> None:
         try:
             await server.wait_idle()
         finally:
+            await dashboard.hand_over(state_dir)
             await server.close()
 
 

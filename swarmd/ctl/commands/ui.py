@@ -8,7 +8,7 @@ import sys
 import threading
 import webbrowser
 from http import HTTPStatus
-from typing import Any
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 import click
@@ -24,6 +24,9 @@ from swarmd.ctl.remote.relay import Relay
 from swarmd.ctl.settings import Settings
 from swarmd.errors import UnavailableError
 from swarmd.rpc.unix_http import UnixConnection
+
+_PAGES: Final = "/swarmd/pages"
+_REVOKE_SECONDS: Final = 5.0
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl ui --read-only")
@@ -45,10 +48,24 @@ def ui(settings: Settings, read_only: bool, only_print: bool, end: bool) -> int:
         _show(result["Link"], only_print=only_print)
         return 0
     with dashboard.forward(host, result["Link"]) as link:
-        _show(link, only_print=only_print)
-        click.echo(f"Forwarding the dashboard of {host}. Press Ctrl+C to stop.", err=True)
-        threading.Event().wait()
+        try:
+            _show(link, only_print=only_print)
+            click.echo(f"Forwarding the dashboard of {host}. Press Ctrl+C to stop.", err=True)
+            threading.Event().wait()
+        finally:
+            _revoke_link(host, link)
     return 0
+
+
+def _revoke_link(host: Host, link: str) -> None:
+    """End the session before the local port closes, because its page still sends the token."""
+    key = link.rpartition("=")[2]
+    with (
+        contextlib.suppress(UnavailableError, click.ClickException),
+        Relay([host], ENGINE, _REVOKE_SECONDS) as relay,
+    ):
+        relay.ready.result()
+        _request(relay.path, "DELETE", None, f"{_PAGES}/{key}")
 
 
 def _revoke(settings: Settings) -> int:
@@ -83,12 +100,12 @@ def _call(settings: Settings, method: str, body: Any = None) -> tuple[Host | Non
         return relay.ready.result()[0], _request(relay.path, method, body)
 
 
-def _request(path: str, method: str, body: Any) -> Any:
+def _request(path: str, method: str, body: Any, resource: str = _PAGES) -> Any:
     with contextlib.closing(UnixConnection(path)) as connection:
         headers = {"Content-Type": "application/json"} if body is not None else {}
         data = json.dumps(body) if body is not None else None
         try:
-            connection.request(method, "/swarmd/pages", data, headers)
+            connection.request(method, resource, data, headers)
             response = connection.getresponse()
             result = json.loads(response.read() or b"null")
         except OSError as error:

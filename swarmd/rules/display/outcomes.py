@@ -24,3 +24,11 @@ def describe_unchanged(verb: str, deployment: Any) -> str:
     """Explain why an operation has changed none of its programs."""
     remarks = [f"{item.name} {item.remark or 'is not running'}" for item in deployment.members]
     return f"Nothing to {verb}: {words.listed(remarks)}"
+
+
+def describe_not_awaited(names: str) -> str:
+    return (
+        "the change was made but not awaited: a leader of swarmd 0.8.0 cannot follow it while a"
+        " manager joins, or if the service has no revision yet; check it with"
+        f" `swarmctl service ps {names}`"
+    )

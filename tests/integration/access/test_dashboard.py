@@ -39,6 +39,16 @@ class Session:
         with response:
             return response.status, response.read().decode()
 
+    def act(self, path, **body):
+        """Run an action, and return its outcome."""
+        status, text = self.request(path, **body)
+        while status == 200 and "operation" in (state := json.loads(text)):
+            status, text = self.request(
+                f"/operation/{state['operation']}?version={state['version']}"
+            )
+        assert 200 == status, text
+        return state
+
 
 def log_in(user):
     return Session(user.output("ui", "--print"))
@@ -83,8 +93,9 @@ def test_viewer_sees_only_its_stack_while_an_admin_is_connected(node, users, ser
 
 def test_operator_acts_under_its_own_name(node, users, services):
     operator = log_in(users[0].grant("operator", "--stack=shop"))
+    assert 0 == node.ctl("service", "update", "--env-add=RELEASE=2", "shop_web").returncode
     for action in ("scale", "restart", "roll-back", "stop", "start"):
-        assert (200, "{}\n") == operator.request(f"/{action}", id=services["shop"], count=2), action
+        assert not operator.act(f"/{action}", id=services["shop"], count=2)["failed"], action
     assert "by games on " in node.ctl("explain", "shop_web").stdout
     assert "hunter2" in node.ctl("service", "inspect", "--format=json", "shop_web").stdout
     assert 403 == operator.request("/restart", id=services["bank"])[0]
@@ -100,7 +111,7 @@ def test_restarts_do_not_roll_out_a_failed_release(node, users, tmp_path):
     wait(lambda: ctl(node, "service ps late_migrate").stdout.count("Complete") > 1, "the migration")
     ctl(node, "stack restart late")
     operator.output("service", "restart", "late_web")
-    assert (200, "{}\n") == log_in(operator).request("/restart", id="late_web")
+    assert not log_in(operator).act("/restart", id="late_web")["failed"]
     wait(lambda: len(served(tmp_path)) > 3, "three restarts")
     assert ["1"] * 4 == served(tmp_path)
     ctl(node, "stack rm late")
@@ -109,7 +120,7 @@ def test_restarts_do_not_roll_out_a_failed_release(node, users, tmp_path):
 def test_viewer_sees_only_the_deployments_and_usage_of_its_stack(node, users, tmp_path):
     def read_feed(session, count):
         """Return all updates until each kind has this many objects."""
-        text, seen = "", {"deployment": {}, "usage": {}}
+        text, seen = "", {"history": {}, "usage": {}}
         with session.open("/live") as live:
             while any(len(views) < count for views in seen.values()):
                 text += (line := live.readline().decode())
@@ -123,7 +134,7 @@ def test_viewer_sees_only_the_deployments_and_usage_of_its_stack(node, users, tm
     assert "theirs" in read_feed(Session(node.ctl("ui", "--print").stdout), 2)[0]
     text, seen = read_feed(viewer, 1)
     assert "theirs" not in text
-    assert [["ours"]] == [view["stacks"] for view in seen["deployment"].values()]
+    assert ["ours"] == list(seen["history"])
     assert 1 == len(seen["usage"])
     ctl(node, "stack rm ours theirs")
 
@@ -134,11 +145,22 @@ def test_viewer_sees_no_variable_in_the_error_of_a_deployment(node, users, tmp_p
     (tmp_path / "stack.json").write_text(json.dumps({"services": {"web": service}}))
     assert "swordfish" in ctl(node, f"stack deploy -c {tmp_path}/stack.json faulty", 1).stderr
     with log_in(users[0].grant("viewer", "--stack=faulty")).open("/live") as live:
-        line = next(line.decode() for line in live if json.loads(line)["deployment"])
+        line = next(line.decode() for line in live if json.loads(line)["history"])
     assert (True, False) == ("cannot be run" in line, "swordfish" in line)
     listing = users[0].output("deployment", "ls", "--format={{json .}}", "faulty")
     assert (True, False) == ("cannot be run" in listing, "swordfish" in listing)
     ctl(node, "stack rm faulty")
+
+
+def test_rollback_preview_follows_the_roles(node, users, tmp_path):
+    for version in (1, 2):
+        ctl(node, f"{write_release(tmp_path, version, f'true swordfish{version}')} past")
+    path = "/roll-back-stack/past"
+    assert "swordfish1" in Session(node.ctl("ui", "--print").stdout).request(path)[1]
+    status, text = log_in(users[0].grant("operator", "--stack=past")).request(path)
+    assert (200, True, False) == (status, "  env V" in text, "swordfish" in text)
+    assert 403 == log_in(users[1].grant("viewer", "--stack=past")).request(path)[0]
+    ctl(node, "stack rm past")
 
 
 def test_revocation_ends_streams_and_later_requests(users, services):
@@ -146,7 +168,7 @@ def test_revocation_ends_streams_and_later_requests(users, services):
     session = log_in(user)
     with session.open("/live") as live, session.open(f"/logs/{services['bank']}") as logs:
         assert live.readline()
-        assert b"hello from bank" in logs.readline()
+        assert any(b"hello from bank" in line for line in logs)
         user.revoke()
         read_to_end(live)
         read_to_end(logs)

@@ -59,6 +59,16 @@ class Browser:
     def open(self, address: str) -> None:
         self._request("/url", {"url": address})
 
+    @contextlib.contextmanager
+    def new_tab(self) -> Iterator[None]:
+        """Control another tab of the same profile during the block."""
+        previous = self._request("/window")
+        self._request(
+            "/window", {"handle": self._request("/window/new", {"type": "tab"})["handle"]}
+        )
+        yield
+        self._request("/window", {"handle": previous})
+
     def run(self, script: str) -> Any:
         """Evaluate a JavaScript expression and return its value."""
         return self._request("/execute/sync", {"script": f"return {script}", "args": []})

@@ -5,12 +5,13 @@ another port of this host (RFC 6265, section 8.5).
 """
 
 import contextlib
-import json
+import re
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from dataclasses import replace
 from importlib.resources import files
 from typing import Final
+from urllib.parse import unquote
 from weakref import WeakValueDictionary
 
 from grpc import StatusCode, aio
@@ -21,16 +22,19 @@ from swarmd.errors import NotFoundError, SwarmError
 from swarmd.security.identity import UnixAccount
 from workers.web import users
 from workers.web.cluster import Cluster
-from workers.web.dashboard import details, rollbacks
+from workers.web.dashboard import details, operations, rollbacks
 from workers.web.dashboard.actions import ACTIONS
 from workers.web.dashboard.feed import Feed
 from workers.web.dashboard.links import Links, Permissions, Session
+from workers.web.dashboard.logs import stream_logs
+from workers.web.dashboard.views import View
 from workers.web.host import Host
 from workers.web.http.messages import (
     HandlerResult,
     HttpError,
     Request,
     Response,
+    encode_json,
     error_response,
     json_response,
 )
@@ -39,7 +43,7 @@ log = logs.get_logger(__name__)
 _ALLOWED_HOSTS: Final = frozenset({"127.0.0.1", "localhost", "[::1]"})
 _SCRIPTS: Final = (
     *("page", "stacks", "services", "nodes", "details"),
-    *("actions", "logs", "usage", "keyboard", "helpers", "session"),
+    *("actions", "logs", "usage", "keyboard", "helpers", "session", "history", "stale"),
 )
 _FILES: Final[Mapping[str, tuple[str, str]]] = {
     "/": ("page.html", "text/html"),
@@ -55,6 +59,7 @@ _HEADERS: Final[Mapping[str, str]] = {
     "Referrer-Policy": "no-referrer",
     "X-Content-Type-Options": "nosniff",
 }
+_STATUSES: Final = {StatusCode.PERMISSION_DENIED: 403, StatusCode.NOT_FOUND: 404}
 _INVALID_LINK: Final = (
     "This link has already been used or has expired. Run `swarmctl ui` to create a new one.\n"
 )
@@ -70,6 +75,10 @@ class DashboardApp:
         self._admin_feed = Feed(host)
         self._user_feeds = WeakValueDictionary[UnixAccount, Feed]()
 
+    def end_pages(self) -> None:
+        for feed in (self._admin_feed, *self._user_feeds.values()):
+            feed.end()
+
     async def __call__(self, request: Request) -> HandlerResult:
         """Handle a request, converting errors to responses."""
         try:
@@ -81,7 +90,7 @@ class DashboardApp:
         except SwarmError as error:
             response = error_response(503, str(error))
         except aio.AioRpcError as error:
-            status = 403 if error.code() is StatusCode.PERMISSION_DENIED else 502
+            status = _STATUSES.get(error.code(), 502)
             response = error_response(status, error.details() or str(error.code()))
         return replace(response, headers={**_HEADERS, **response.headers})
 
@@ -147,12 +156,14 @@ class DashboardApp:
             case "roll-back":
                 view = await rollbacks.preview_service(cluster, object_id)
             case "roll-back-stack":
-                number = request.query.get("revision", "")
-                view = await rollbacks.preview_stack(cluster, object_id, number)
+                number = _read_number(request, "revision")
+                view = await rollbacks.preview_stack(cluster, unquote(object_id), number)
+            case "operation":
+                view = await operations.poll(cluster, object_id, _read_number(request, "version"))
             case "usage":
                 view = feed.usage.view(object_id, time.time())
             case "logs":
-                return _stream_response(details.stream_logs(cluster, object_id), session)
+                return _stream_response(stream_logs(cluster, object_id), session)
             case _:
                 raise HttpError(404, "page not found")
         return json_response(view)
@@ -171,15 +182,22 @@ class DashboardApp:
         author = f"{host.user} (dashboard)" if host.user else "dashboard"
         cluster = Cluster(await host.channel(), author)
         _require_valid(session)  # a client can delay its request body
-        await action(cluster, str(body.get("id", "")), body)
+        result = await action(cluster, str(body.get("id", "")), body)
         log_fields = logs.fields(request=request.path, about=body.get("id"), by=author)
         log.info("applied dashboard action", extra=log_fields)
-        return json_response({})
+        return json_response(result)
 
 
-async def _stream_updates(feed: Feed, controls: Mapping[str, bool]) -> AsyncGenerator[bytes, None]:
+async def _stream_updates(feed: Feed, controls: Mapping[str, bool]) -> AsyncGenerator[View, None]:
     async for update in feed.changes():
-        yield f"{json.dumps({**update, **controls}, ensure_ascii=False)}\n".encode()
+        yield {**update, **controls}
+
+
+def _read_number(request: Request, name: str) -> int:
+    text = request.query.get(name, "0")
+    if not re.fullmatch("[0-9]{1,18}", text):
+        raise HttpError(400, f"invalid {name} {text!r}: must be a non-negative integer")
+    return int(text)
 
 
 def _require_valid(session: Session) -> None:
@@ -193,16 +211,16 @@ def _file_response(path: str, token: str = "") -> Response:
     return Response(headers={"Content-Type": f"{content_type}; charset=utf-8"}, body=body)
 
 
-def _stream_response(lines: AsyncGenerator[bytes, None], session: Session) -> Response:
+def _stream_response(records: AsyncGenerator[View, None], session: Session) -> Response:
     async def body() -> AsyncIterator[bytes]:
         with session.keep_alive():
-            async with contextlib.aclosing(lines):
+            async with contextlib.aclosing(records):
                 try:
-                    async for line in lines:
-                        yield line
+                    async for record in records:
+                        yield encode_json(record) + b"\n"
                 except aio.AioRpcError as error:  # for example, the role was revoked
                     log.info("dashboard stream interrupted", extra=logs.fields(reason=error))
-                    raise ConnectionAbortedError from error
+                    yield encode_json({"error": error.details()}) + b"\n"
 
     headers = {"Content-Type": "application/x-ndjson"}
     return Response(headers=headers, body=body(), abort=session.revoked)

@@ -11,8 +11,16 @@ import {
   isUpdating,
   statusClass,
 } from "./services.js";
-import { $, createElement, formatDate, formatTime, pluralize } from "./helpers.js";
-import { request } from "./session.js";
+import {
+  $,
+  createElement,
+  formatDate,
+  formatTime,
+  pluralize,
+  renderIfChanged,
+  setText,
+} from "./helpers.js";
+import { requestJson, sessionEnd } from "./session.js";
 
 const MIN_REFRESH_MS = 1000;
 const BACKOFF_FACTOR = 5; // wait this multiple of the request time, to limit load on the leader
@@ -22,7 +30,7 @@ let busy = false;
 let refreshQueued = false;
 
 export const isOpen = () => selected !== null;
-export const isShowing = (kind, id) => selected?.kind === kind && selected.id === id;
+const isShowing = (kind, id) => selected?.kind === kind && selected.id === id;
 
 export function show(kind, id, cluster) {
   if (isShowing(kind, id)) return;
@@ -30,13 +38,16 @@ export function show(kind, id, cluster) {
   selected = { kind, id };
   $("details").hidden = false;
   $("details").scrollTop = 0;
-  for (const elementId of ["waiting", "tasks", "details-journal", "slots"])
-    $(elementId).replaceChildren();
+  drawError("");
+  for (const part of ["waiting", "tasks", "details-journal", "slots", "more-tasks", "log-nodes"])
+    renderIfChanged($(part), null, () => []);
   $("service-section").hidden = kind === "node";
   if (kind === "service") {
     streams = new AbortController();
-    followLogs(id, streams.signal);
-    followUsage(id, streams.signal);
+    const signal = AbortSignal.any([streams.signal, sessionEnd]);
+    const service = cluster.service.get(id);
+    followLogs(service, (line) => nameReplica(service, line, cluster), signal);
+    followUsage(id, signal);
   }
   refresh(cluster);
   $("close").focus();
@@ -45,33 +56,50 @@ export function show(kind, id, cluster) {
 export function hide() {
   streams?.abort();
   $("details").hidden = true;
+  for (const id of ["details", "logs", "usage"]) $(id).classList.remove("stale");
   selected = null;
 }
 
+// Name a replica as `swarmd logs` does on a terminal.
+function nameReplica({ name, stack, mode }, { slot, node }, cluster) {
+  const number = slot && !mode.endsWith("job") ? `.${slot}` : "";
+  const host = cluster.isOneServer ? "" : `@${nameNode(node, cluster)}`;
+  return `${name.startsWith(`${stack}_`) ? name.slice(stack.length + 1) : name}${number}${host}`;
+}
+
+const nameNode = (id, cluster) => cluster.node.get(id)?.name ?? id.slice(0, 12);
+
+function drawError(text) {
+  setText($("details-error"), text);
+  $("details").classList.toggle("stale", Boolean(text));
+}
+
 export async function refresh(cluster) {
-  const item = selected && cluster[selected.kind].get(selected.id);
   if (!selected) return;
+  const subject = selected;
+  const item = cluster[subject.kind].get(subject.id);
+  const mayAct = !cluster.readOnly && (subject.kind === "service" || cluster.isAdmin);
+  drawActions($("actions"), item && mayAct ? item.actions : [], item);
   if (!item) {
-    $("summary").replaceChildren(createElement("dd", "This object has been removed.", "bad"));
+    streams?.abort();
+    drawError(`${$("details-title").textContent} has been removed.`);
     return;
   }
-  const subject = selected;
-  $("details-title").textContent = item.name;
+  setText($("details-title"), item.name);
   drawSummary(subject.kind, item, cluster);
-  $("actions").hidden = cluster.readOnly || (subject.kind === "node" && !cluster.isAdmin);
-  if (!$("actions").hidden) drawActions($("actions"), subject.kind, item);
+  if (sessionEnd.aborted) return;
   if (busy) {
     refreshQueued = true;
     return;
   }
   busy = true;
   const start = performance.now();
+  const isCurrent = () => selected === subject && cluster[subject.kind].has(subject.id);
   try {
-    const details = await fetchJson(`/${subject.kind}/${subject.id}`);
-    if (selected === subject) draw(subject.kind, item, details, cluster);
+    const details = await requestJson(`/${subject.kind}/${subject.id}`);
+    if (isCurrent()) draw(subject.kind, item, details, cluster);
   } catch (error) {
-    if (selected === subject)
-      $("waiting").replaceChildren(createElement("p", error.message, "bad"));
+    if (isCurrent()) drawError(`These details are outdated: ${error.message}`);
   }
   setTimeout(
     () => {
@@ -83,18 +111,10 @@ export async function refresh(cluster) {
   );
 }
 
-async function fetchJson(path) {
-  const response = await request(path);
-  const text = await response.text();
-  if (response.ok) return JSON.parse(text);
-  throw new Error(
-    response.headers.get("Content-Type")?.includes("json") ? JSON.parse(text).message : text.trim(),
-  );
-}
-
 function drawSummary(kind, item, cluster) {
-  $("summary").replaceChildren(
-    ...summaryRows(kind, item, cluster).flatMap(([name, text, className]) => [
+  const rows = summaryRows(kind, item, cluster);
+  renderIfChanged($("summary"), rows, () =>
+    rows.flatMap(([name, text, className]) => [
       createElement("dt", name),
       createElement("dd", text, className),
     ]),
@@ -119,7 +139,7 @@ function summaryRows(kind, item, cluster) {
       ["Next run", item.schedule && describeNextRun(item.schedule)],
       ["Running", item.wanted > 0 && `${item.running} of ${item.wanted}${update}`],
       ["Stack", item.stack],
-      ["Image", item.image],
+      ["Image", item.image !== "host" && item.image],
       ["Command", item.command, "command"],
       ["Ports", item.ports],
       ["Mode", item.mode],
@@ -139,35 +159,39 @@ function summaryRows(kind, item, cluster) {
 
 function draw(kind, item, details, cluster) {
   selected.said = details.said;
-  drawSummary(kind, cluster[kind].get(item.id) ?? item, cluster);
-  const nodeName = (id) => cluster.node.get(id)?.name ?? id.slice(0, 12);
-  $("waiting").replaceChildren(
-    ...(kind === "service" ? details.waiting.map(drawPlacement) : drawNodeLimits(item, details)),
+  drawError("");
+  drawSummary(kind, cluster[kind].get(item.id), cluster);
+  const nodeName = (id) => nameNode(id, cluster);
+  const { journal, tasks, ...placement } = details;
+  renderIfChanged($("waiting"), [placement, item.problems, item.degraded], () =>
+    kind === "service" ? details.waiting.map(drawPlacement) : drawNodeLimits(item, details),
   );
-  $("slots").replaceChildren(
-    ...(kind === "service" ? drawTaskSquares(item, details.tasks, nodeName) : []),
+  renderIfChanged($("slots"), [tasks, item.version], () =>
+    kind === "service" ? drawTaskSquares(item, tasks, nodeName) : [],
   );
-  $("tasks").replaceChildren(
-    ...details.tasks.map((task) => {
-      const className =
-        task.state === "running" || task.state === "complete" ? "good" : task.error ? "bad" : "";
-      const name = `${task.service}.${task.slot || nodeName(task.node)}`;
-      const cells = [
-        createElement("td", name),
-        createElement("td", task.node && nodeName(task.node), "cluster-only"),
-        createElement("td", task.state, className),
-        createElement("td", formatTime(task.since)),
-        createElement("td", task.error),
-      ];
-      return createElement("tr", "", task.over ? "finished" : "", ...cells);
-    }),
+  renderIfChanged($("tasks"), tasks, () => tasks.map((task) => createTaskRow(task, cluster)));
+  const more = details.count - tasks.length;
+  setText($("more-tasks"), more > 0 ? `and ${more} more: swarmctl ${kind} ps ${item.name}` : "");
+  renderIfChanged($("details-journal"), journal, () =>
+    journal.map((entry) => journalItem(entry, cluster)),
   );
-  const more = details.count - details.tasks.length;
-  $("more-tasks").textContent =
-    more > 0 ? `and ${pluralize(more, "more task")}: swarmctl ${kind} ps ${item.name}` : "";
-  $("details-journal").replaceChildren(
-    ...details.journal.map((entry) => journalItem(entry, cluster)),
-  );
+  const down = [...new Set(tasks.map((task) => task.node))]
+    .filter((id) => cluster.node.get(id)?.state === "down")
+    .map(nodeName);
+  const notice = `Output may be missing from nodes that are down: ${abbreviate(down)}`;
+  renderIfChanged($("log-nodes"), down, () => (down.length ? [notice] : []));
+}
+
+function createTaskRow(task, cluster) {
+  const isGood = task.state === "running" || task.state === "complete";
+  const cells = [
+    createElement("td", task.slot ? `${task.service}.${task.slot}` : task.service),
+    createElement("td", task.node && nameNode(task.node, cluster), "cluster-only"),
+    createElement("td", task.state, isGood ? "good" : task.error ? "bad" : ""),
+    createElement("td", formatTime(task.since)),
+    createElement("td", task.error),
+  ];
+  return createElement("tr", "", task.over ? "finished" : "", ...cells);
 }
 
 // Draw a square for each active task, to show the progress of a rolling update.
@@ -192,7 +216,7 @@ function drawPlacement(placement) {
     "div",
     "",
     "placement",
-    createElement("h3", `${pluralize(placement.alike, "task")} waiting`),
+    createElement("h3", `${pluralize(placement.alike, "replica")} waiting`),
     createElement("p", placement.reason, "bad"),
   );
   const list = createElement("ul", "", "filters");
@@ -266,16 +290,16 @@ function drawNodeLimits(node, details) {
   const tone = node.degraded ? "bad" : "busy";
   const parts = node.problems.map((problem) => createElement("p", problem, tone));
   if (details.closed)
-    parts.push(createElement("p", `Not accepting tasks: ${details.closed}`, "busy"));
+    parts.push(createElement("p", `Not accepting replicas: ${details.closed}`, "busy"));
   if (details.refused.length) {
     parts.push(
-      createElement("h3", "Pending tasks that cannot run on this node"),
+      createElement("h3", "Waiting replicas that cannot run on this node"),
       createElement(
         "ul",
         "",
         "",
         ...details.refused.map(([count, reason]) =>
-          createElement("li", `${pluralize(count, "task")}: ${reason}`),
+          createElement("li", `${pluralize(count, "replica")}: ${reason}`),
         ),
       ),
     );
@@ -287,6 +311,7 @@ function drawNodeLimits(node, details) {
 
 const BAD_EVENTS = new Set([
   "failed",
+  "crashed",
   "rejected",
   "down",
   "held",
@@ -305,14 +330,15 @@ const GOOD_EVENTS = new Set([
 ]);
 
 export function journalItem(entry, cluster) {
-  const subject = entry.service || cluster.node.get(entry.node)?.name || entry.node.slice(0, 12);
+  const subject = entry.service || nameNode(entry.node, cluster);
+  const since = entry.first ? ` (first at ${formatTime(entry.first)})` : "";
   const tasks = entry.count ? ` (${pluralize(entry.count, "task")})` : "";
   const text = createElement(
     "span",
     "",
     "",
     createElement("b", subject),
-    ` ${entry.event}${tasks}${entry.reason ? `: ${entry.reason}` : ""}`,
+    ` ${entry.event}${tasks}${entry.reason ? `: ${entry.reason}` : ""}${since}`,
   );
   const element = createElement(
     "li",

@@ -1,9 +1,8 @@
-"""Data for the details panel of a service or node: tasks, placement, journal and logs."""
+"""Data for the details panel of a service or node: tasks, placement and events."""
 
 import itertools
-import json
 import re
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
 from grpc import aio
@@ -21,24 +20,16 @@ from swarmd.api.protos.explain_pb2 import (
 from swarmd.api.protos.explain_pb2_grpc import ExplainStub
 from swarmd.api.protos.journal_pb2 import JournalEntry, ListJournalRequest
 from swarmd.api.protos.journal_pb2_grpc import JournalStub
-from swarmd.api.protos.programs_pb2 import ListEventsRequest
+from swarmd.api.protos.programs_pb2 import ListEventsRequest, ProgramEvent
 from swarmd.api.protos.programs_pb2_grpc import ProgramsStub
-from swarmd.rules.display import journal
-from swarmd.rules.replicas import failures
-from swarmd.rules.runtime import log_blocks
-from swarmd.rules.runtime.log_blocks import Origin
+from swarmd.rules.display import journal, words
 from workers.web.cluster import Cluster
 from workers.web.dashboard.views import View
 
 MAX_JOURNAL_ENTRIES: Final = 60
-_MAX_FAILURE_EVENTS: Final = 2  # of which one is reserved for a failure
 _SPEC_VERSION: Final = re.compile(r"^to version [0-9]+(: )?| to version [0-9]+")
 _MAX_TASKS: Final = 200
 _MAX_NODES: Final = 1000
-_BACKLOG_LINES: Final = 2000  # as many as the page keeps
-_MIN_TAIL_LINES: Final = 10
-_MAX_LINE_BYTES: Final = 8192
-_MAX_CACHED_REPLICAS: Final = 200_000
 
 
 async def describe_service(
@@ -53,25 +44,28 @@ async def describe_service(
         explanation = await ExplainStub(channel).ExplainService(
             ExplainServiceRequest(service_id=service_id, max_nodes=_MAX_NODES)
         )
+    stub: Any = ProgramsStub(channel)
+    request = ListEventsRequest(service_ids=[service_id], limit=MAX_JOURNAL_ENTRIES)
+    events = (await stub.ListEvents(request)).events
     return {
         "tasks": await _task_views(cluster, task_list),
         "count": len(task_list),
         "waiting": [placement_view(placement) for placement in explanation.waiting],
-        "journal": await list_journal(channel, service_id=service_id),
-        "said": await _error_lines(channel, service_id, task_list),
+        "journal": [_event_view(event) for event in reversed(events)],
+        "said": {task.id: event.said for event in events for task in event.entry.tasks},
     }
 
 
-async def _error_lines(
-    channel: aio.Channel, service_id: str, task_list: Sequence[api.Task]
-) -> dict[str, str]:
-    """Return the line of output that explains each recent failure, by task ID."""
-    if not any(map(failures.last, task_list)):
-        return {}
-    request = ListEventsRequest(service_ids=[service_id], limit=_MAX_FAILURE_EVENTS)
-    stub: Any = ProgramsStub(channel)
-    events = (await stub.ListEvents(request)).events
-    return {task.id: event.said for event in events if event.said for task in event.entry.tasks}
+def _event_view(event: ProgramEvent) -> View:
+    """Return a row of `swarmd explain`. The page shows `first` in the browser's time zone."""
+    return {
+        "at": times.seconds(event.entry.at),
+        "first": event.first_at if event.count > 1 else None,
+        "what": event.entry.what,
+        "event": event.entry.what,
+        "reason": words.event_details(event, event.first_at),
+        "service": event.subject,
+    }
 
 
 async def describe_node(
@@ -147,7 +141,7 @@ async def _task_views(cluster: Cluster, task_list: Sequence[api.Task]) -> list[V
             "over": tasks.is_terminal(task),
             "version": task.spec_version.index,
             "since": times.seconds(task.status.timestamp),
-            "error": task.status.err,
+            "error": words.brief_error(task.status.err),
         }
         for task in ordered[:_MAX_TASKS]
     ]
@@ -182,51 +176,3 @@ def _group_by_reason(rejected: list[tuple[str, str]]) -> list[tuple[str, list[st
     groups = itertools.groupby(ordered, key=lambda pair: pair[1])
     reasons = [(reason, [name for name, _ in group]) for reason, group in groups]
     return sorted(reasons, key=lambda pair: -len(pair[1]))
-
-
-async def stream_logs(cluster: Cluster, service_id: str) -> AsyncGenerator[bytes, None]:
-    """Follow a service's logs as JSON lines. The page sorts them by time."""
-    replicas = {
-        task.id: _replica(task) for task in await cluster.list("task", service_ids=[service_id])
-    }
-    tail = max(_MIN_TAIL_LINES, _BACKLOG_LINES // max(1, len(replicas)))
-    options = api.LogSubscriptionOptions(follow=True, tail=-1 - tail)
-    log_blocks.accept(options)
-    selector = api.LogSelector(service_ids=[service_id])
-    stream: Any = cluster.logs.SubscribeLogs(
-        api.SubscribeLogsRequest(selector=selector, options=options)
-    )
-    try:
-        async for reply in stream:
-            lines: list[bytes] = []
-            for passage in itertools.chain.from_iterable(map(log_blocks.unpack, reply.messages)):
-                task_id = passage.origin.task_id
-                if task_id not in replicas:
-                    if len(replicas) > _MAX_CACHED_REPLICAS:
-                        replicas.clear()
-                    replicas[task_id] = await _find_replica(cluster, passage.origin)
-                lines += (
-                    _log_line(line, passage.nanos, replicas[task_id]) for line in passage.lines()
-                )
-            if lines:
-                yield b"".join(lines)
-    finally:
-        stream.cancel()
-
-
-def _replica(task: api.Task) -> str:
-    return str(task.slot or task.node_id[:8])
-
-
-async def _find_replica(cluster: Cluster, origin: Origin) -> str:
-    if (slot := origin.removed_slot) is not None:
-        return str(slot or origin.node_id[:8])
-    task = await cluster.get("task", origin.task_id)
-    return _replica(task) if task else origin.task_id[:8]
-
-
-def _log_line(data: bytes, nanos: int, replica: str) -> bytes:
-    text = data[:_MAX_LINE_BYTES].decode(errors="replace").rstrip("\n")
-    text += "…" if len(data) > _MAX_LINE_BYTES else ""
-    line = {"at": nanos / times.NANOS, "task": replica, "text": text}
-    return json.dumps(line).encode() + b"\n"

@@ -22,6 +22,7 @@ from swarmd.rpc.lists import get_status_name
 from swarmd.rpc.states import read_states
 from workers.web.cluster import Cluster
 from workers.web.dashboard import details, stacks, views
+from workers.web.dashboard.history import Histories
 from workers.web.dashboard.usage import UsageHistory
 from workers.web.dashboard.views import View
 from workers.web.host import Host
@@ -36,7 +37,7 @@ _PROGRESS_SECONDS: Final = 0.5  # while a deployment is active
 _MAX_REMOVALS: Final = 1000
 _REMOVE: Final = api.WatchActionKind.WATCH_ACTION_REMOVE
 _KINDS: Final = ("node", "service", "task")
-_VIEW_KINDS: Final = ("node", "service", "vitals", "usage", "deployment", "domain")
+_VIEW_KINDS: Final = ("node", "service", "vitals", "usage", "deployment", "history", "domain")
 
 
 class Feed:
@@ -51,7 +52,13 @@ class Feed:
         self.usage = UsageHistory()
         self.is_revoked = False
         """Whether the manager has refused the feed, which then has no data and cannot be reused."""
+        self._has_ended = False
         self._reset()
+
+    def end(self) -> None:
+        """Notify the readers that their sessions end with this process."""
+        self._has_ended = True
+        self._changes.notify()
 
     def _reset(self) -> None:
         self._objects: dict[str, dict[str, Any]] = {kind: {} for kind in _KINDS}
@@ -96,6 +103,8 @@ class Feed:
                 await self._watcher.close()
 
     def _changes_since(self, seen: int) -> View:
+        if self._has_ended:
+            return {"ended": True}
         if self._summary is None:
             return {"lost": True} if self._disconnected else {}
         if seen < self._complete_since:
@@ -201,14 +210,20 @@ class Feed:
             self._condition = await condition.GetCondition(GetConditionRequest())
             await self._listed.wait()
             self._apply_condition()
+            self._serial += 1  # A page that gets no update for some time is stale.
             await asyncio.sleep(_CONDITION_SECONDS)
 
     async def _poll_deployments(self, channel: aio.Channel) -> None:
+        histories = Histories(channel)
+        known: dict[str, View] = {}
         while True:
-            current = await stacks.read_deployments(channel, self._views["deployment"])
-            self._replace_views("deployment", current)
-            is_active = any(view["active"] for view in current.values())
-            await asyncio.sleep(_PROGRESS_SECONDS if is_active else _DEPLOYMENT_SECONDS)
+            known = await stacks.read_deployments(channel, known)
+            await self._changes.wait_until(lambda: self._summary is not None)
+            services = self._views["service"].values()
+            self._replace_views("history", await histories.read(services, known.values()))
+            active = {key: view for key, view in known.items() if view["active"]}
+            self._replace_views("deployment", active)
+            await asyncio.sleep(_PROGRESS_SECONDS if active else _DEPLOYMENT_SECONDS)
 
     async def _poll_domains(self, channel: aio.Channel) -> None:
         while True:
@@ -282,7 +297,7 @@ class Feed:
             }
             self._complete_since = self._serial
 
-    def _replace_views(self, kind: str, current: Mapping[str, View]) -> None:
+    def _replace_views(self, kind: str, current: Mapping[str, Any]) -> None:
         for object_id in self._views[kind].keys() - current.keys():
             del self._views[kind][object_id]
             self._mark_changed(kind, object_id)

@@ -49,6 +49,7 @@ export function groupBy(items, keysOf) {
   return groups;
 }
 
+export const sleep = (milliseconds) => new Promise((resolve) => setTimeout(resolve, milliseconds));
 export const collator = new Intl.Collator("en", { numeric: true });
 export const pluralize = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
 export const formatGiB = (bytes) => `${Number((bytes / 2 ** 30).toFixed(1))} GiB`;

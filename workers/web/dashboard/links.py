@@ -4,8 +4,8 @@ import asyncio
 import contextlib
 import secrets
 from collections.abc import Iterator
-from dataclasses import dataclass
-from typing import Final
+from dataclasses import asdict, dataclass
+from typing import Any, Final
 
 from swarmd.common.clock import Clock
 from workers.web.http.messages import HttpError
@@ -29,17 +29,23 @@ class Permissions:
 class Session:
     """A browser's access, which lasts until it is revoked or has been idle for too long."""
 
-    def __init__(self, permissions: Permissions, clock: Clock) -> None:
+    def __init__(self, key: str, permissions: Permissions, last_used: float, clock: Clock) -> None:
+        self.key = key
+        """The key of the link that created it."""
         self.permissions = permissions
         self.revoked = asyncio.Event()
         self._clock = clock
         self._users = 0
-        self._last_used = clock.monotonic()
+        self._last_used = last_used
+
+    @property
+    def last_used(self) -> float:
+        return self._clock.monotonic() if self._users else self._last_used
 
     @property
     def is_valid(self) -> bool:
-        is_recent = self._clock.monotonic() - self._last_used <= SESSION_IDLE_SECONDS
-        return not self.revoked.is_set() and (self._users > 0 or is_recent)
+        is_recent = self._clock.monotonic() - self.last_used <= SESSION_IDLE_SECONDS
+        return is_recent and not self.revoked.is_set()
 
     @contextlib.contextmanager
     def keep_alive(self) -> Iterator[None]:
@@ -53,7 +59,7 @@ class Session:
 
 
 class Links:
-    """The pending links and active sessions. All are lost when the web process exits."""
+    """The pending links and active sessions of one port."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -81,13 +87,37 @@ class Links:
             return None
         self._sessions = {token: old for token, old in self._sessions.items() if old.is_valid}
         token = secrets.token_urlsafe(24)
-        self._sessions[token] = Session(link[1], self._clock)
+        self._sessions[token] = Session(key, link[1], self._clock.monotonic(), self._clock)
         return token
 
     def session(self, token: str) -> Session | None:
         """Return the session with this token, or None if it is unknown or has ended."""
         session = self._sessions.get(token)
         return session if session and session.is_valid else None
+
+    def dump(self) -> dict[str, Any]:
+        """Return the state for `load`. All processes of a host share the monotonic clock."""
+        return {
+            "links": [(key, end, asdict(granted)) for key, (end, granted) in self._pending.items()],
+            "sessions": [
+                (token, session.key, asdict(session.permissions), session.last_used)
+                for token, session in self._sessions.items()
+                if session.is_valid
+            ],
+        }
+
+    def load(self, state: dict[str, Any]) -> None:
+        for key, end, granted in state["links"]:
+            self._pending[key] = end, Permissions(**granted)
+        for token, key, granted, last_used in state["sessions"]:
+            self._sessions[token] = Session(key, Permissions(**granted), last_used, self._clock)
+
+    def revoke_link(self, key: str) -> None:
+        """Revoke one link, or the session that it has created."""
+        self._pending.pop(key, None)
+        for session in self._sessions.values():
+            if session.key == key:
+                session.revoked.set()
 
     def revoke_all(self) -> None:
         """Revoke all links and sessions."""

@@ -85,7 +85,7 @@ export function nodeTile(node, vitals, existing) {
       }),
     );
   }
-  setText(caption, pluralize(count, "task"), "dim");
+  setText(caption, pluralize(count, "replica"), "dim");
   drawMeter(cpu, node.cpus[0], node.cpus[1], vitals?.cpu);
   drawMeter(memory, node.memory[0], node.memory[1], vitals?.memory);
   return element;

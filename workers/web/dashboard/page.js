@@ -1,6 +1,6 @@
 // Dashboard entry point: apply updates from the feed and redraw the parts that changed.
 
-import { hide, isOpen, isShowing, journalItem, refresh, show } from "./details.js";
+import { hide, isOpen, journalItem, refresh, show } from "./details.js";
 import { enableArrowKeys } from "./keyboard.js";
 import { describeNode, layoutNodes, nodeTile } from "./nodes.js";
 import { serviceRow } from "./services.js";
@@ -15,19 +15,29 @@ import {
   renderIfChanged,
   serviceColour,
   setText,
+  sleep,
 } from "./helpers.js";
-import { readRecords, request } from "./session.js";
+import { endSession, readRecords, request, sessionEnd } from "./session.js";
+import { markCurrent, markStale } from "./stale.js";
 
-const RETRY_MILLISECONDS = 2000;
+const RETRY_MS = 1000;
+const RECONNECT_MS = 60_000; // as long as a command waits for swarmd
+const SILENCE_MS = 15_000; // The node sends an update at least every five seconds.
 const MAX_JOURNAL_ENTRIES = 60;
 const MAX_MANAGER_LAG = 5; // seconds of lag at which a manager is shown as behind
-const KINDS = ["service", "node", "vitals", "usage", "deployment", "domain"];
+const KINDS = ["service", "node", "vitals", "usage", "deployment", "history", "domain"];
 const cluster = { ...Object.fromEntries(KINDS.map((kind) => [kind, new Map()])), readOnly: true };
 const elements = { node: new Map(), service: new Map() };
 const tabStopUpdaters = [enableArrowKeys($("services")), enableArrowKeys($("nodes"))];
 
+let silence = null; // the timer that detects a connection or a node that hangs
+
 function handleUpdate(update) {
-  if (update.lost) {
+  if (update.ended) {
+    drawEnded("swarmd has stopped, so this session has ended");
+    return;
+  }
+  if (update.lost || update.error) {
     const cause = cluster.isOneServer
       ? "swarmd is not responding"
       : "This node cannot reach a manager";
@@ -39,21 +49,22 @@ function handleUpdate(update) {
   if (update.all) reset();
   applyUpdate(update);
   const managers = [...cluster.node.values()].filter((node) => node.manager);
-  document.body.classList.remove("stale");
+  markCurrent();
+  watchSilence();
+  $("read-only").hidden = $("details-read-only").hidden = !update.readOnly;
   drawMode();
   setText($("totals"), describeTotals().join(" · "));
   drawProblems(update.wrong, update.more);
   drawLists();
   drawManagers(managers, update);
   drawJournal(update);
-  if (update.all) syncDetails();
-  else if (
-    isOpen() &&
-    ["node", "service", "vitals"].some((kind) =>
-      Object.keys(update[kind]).some((id) => isShowing(kind === "vitals" ? "node" : kind, id)),
-    )
-  )
-    refresh(cluster);
+  if (update.all && !isOpen()) syncDetails();
+  else refresh(cluster);
+}
+
+function watchSilence() {
+  clearTimeout(silence);
+  silence = setTimeout(drawDisconnected, SILENCE_MS, "swarmd is not responding", "swarmd status");
 }
 
 // With one node, the page lists programs, and the sections about the cluster start collapsed.
@@ -78,14 +89,19 @@ function describeTotals() {
   return [
     pluralize(cluster.node.size, "node"),
     pluralize(cluster.service.size, "service"),
-    `${pluralize(running, "task")} running`,
+    `${pluralize(running, "replica")} running`,
   ];
 }
 
-// Keep the last known state visible, but mark it as outdated.
 function drawDisconnected(message, command) {
-  document.body.classList.add("stale");
-  drawProblems([[message, command]]);
+  clearTimeout(silence);
+  markStale(`${message}. Run`, command);
+  drawProblems([[`${message}. Run`, command]]);
+}
+
+function drawEnded(message) {
+  endSession();
+  drawDisconnected(message, "swarmctl ui");
 }
 
 function reset() {
@@ -262,19 +278,27 @@ addEventListener("keydown", (event) => {
   }
 });
 
+// The port stays open during a restart, so it is closed if no request gets a response.
 async function followFeed() {
-  try {
-    const response = await request("/live");
-    if (response.status === 403) {
-      drawDisconnected("This session has ended", "swarmctl ui");
-      return;
+  let failingSince = null;
+  watchSilence();
+  while (!sessionEnd.aborted) {
+    let failure = {};
+    try {
+      const response = await request("/live");
+      failingSince = null;
+      for await (const updates of readRecords(response)) updates.forEach(handleUpdate);
+    } catch (error) {
+      failure = error;
     }
-    if (response.ok) for await (const updates of readRecords(response)) updates.forEach(handleUpdate);
-  } catch (error) {
-    console.error(error);
+    failingSince = failure.status ? null : (failingSince ?? Date.now());
+    if (sessionEnd.aborted) return;
+    if (failure.status === 403) drawEnded("This session has ended");
+    else if (failingSince && Date.now() - failingSince > RECONNECT_MS)
+      drawEnded("The connection is closed, so this session has ended");
+    else drawDisconnected("Connection to swarmd lost; retrying", "swarmd status");
+    await sleep(RETRY_MS);
   }
-  drawDisconnected("Connection to swarmd lost; retrying", "swarmd status");
-  setTimeout(followFeed, RETRY_MILLISECONDS);
 }
 
 followFeed();

@@ -1,17 +1,42 @@
-// Authenticated requests. Unlike a cookie, local storage is private to this port.
+// Authenticated requests. Session storage is private to this port and tab, unlike a cookie.
 
 const issued = document.querySelector("meta[name=session]").content;
+const ending = new AbortController();
 let token = issued;
 if (issued) history.replaceState(null, "", `/${location.hash}`);
 try {
-  if (issued) localStorage.setItem("session", issued);
-  else token = localStorage.getItem("session");
+  if (issued) sessionStorage.setItem("session", issued);
+  else token = sessionStorage.getItem("session");
 } catch {
   // Storage is disabled, so the session lasts until the page is reloaded.
 }
 
-export const request = (path, options = {}) =>
-  fetch(path, { ...options, headers: { ...options.headers, Authorization: `Bearer ${token}` } });
+// Aborted when the session ends. Nothing may be requested after that.
+export const sessionEnd = ending.signal;
+
+// Forget the token, because another program can now take the port.
+export function endSession() {
+  token = "";
+  ending.abort();
+  try {
+    sessionStorage.removeItem("session");
+  } catch {
+    // Storage is disabled.
+  }
+}
+
+// Return a successful response. An error has a `status` only if the node has responded.
+export async function request(path, options = {}) {
+  const headers = { ...options.headers, Authorization: `Bearer ${token}` };
+  const response = await fetch(path, { ...options, headers }).catch((cause) => {
+    throw new Error("no response from swarmd", { cause });
+  });
+  if (response.ok) return response;
+  const { message } = await response.json().catch(() => ({ message: response.statusText }));
+  throw Object.assign(new Error(message), { status: response.status });
+}
+
+export const requestJson = async (path, options) => (await request(path, options)).json();
 
 // Yield the records of a JSON lines response, in batches as they arrive.
 export async function* readRecords(response) {

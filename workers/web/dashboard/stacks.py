@@ -17,7 +17,7 @@ from swarmd.api.protos.deployments_pb2_grpc import DeploymentsStub
 from swarmd.api.protos.proxy_pb2 import DomainStatus, ListDomainsRequest
 from swarmd.api.protos.proxy_pb2_grpc import ProxyStub
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
-from swarmd.rules.display import commits
+from swarmd.rules.display import commits, words
 from swarmd.rules.display.domains import awaits_retry, display_issuer
 from swarmd.rules.releases import deployments
 from swarmd.rules.releases.reports import summarize
@@ -64,22 +64,25 @@ def _deployment_view(deployment: Deployment) -> View:
     is_active = deployments.is_active(deployment)
     return {
         "id": deployment.id,
-        "sequence": deployment.sequence,
         "stacks": deployments.stacks(deployment) or [""],
-        "action": deployments.command(deployment),
-        "name": deployment.subject,
+        "command": _describe_command(deployment),
         "author": deployment.origin.author,
         "state": deployments.state_name(deployment),
         "active": is_active,
-        "cause": deployment.cause,
+        "cause": words.brief_error(deployment.cause),
         "output": [line for item in deployment.failures[:1] for line in item.output[-_LOG_LINES:]],
         "started": times.seconds(deployment.meta.created_at),
         "finished": None if is_active else times.seconds(deployment.since),
-        "revision": deployment.revision,
         "commit": commits.describe(deployment.commit),
-        "restored": deployment.restored,
         "progress": [],
     }
+
+
+def _describe_command(deployment: Deployment) -> str:
+    command = deployments.command(deployment)
+    if command.startswith("stack "):  # The card has the stack's name.
+        return command.removeprefix("stack ")
+    return f"{command} {deployment.subject}"
 
 
 def _staged_view(name: str) -> View:

@@ -1,7 +1,16 @@
 // The graphs of a service's recent CPU and memory use.
 
-import { $, createElement, formatBytes, formatPercent, formatTime, pluralize } from "./helpers.js";
-import { request } from "./session.js";
+import {
+  $,
+  createElement,
+  formatBytes,
+  formatPercent,
+  formatTime,
+  pluralize,
+  sleep,
+} from "./helpers.js";
+import { isStale } from "./stale.js";
+import { requestJson } from "./session.js";
 
 const POLL_MS = 2000;
 const MIN_SPAN_SECONDS = 60;
@@ -10,19 +19,17 @@ const [WIDTH, HEIGHT] = [300, 60];
 export async function followUsage(id, signal) {
   $("usage").replaceChildren();
   while (!signal.aborted) {
-    try {
-      const response = await request(`/usage/${id}`, { signal });
-      if (response.ok) draw(await response.json());
-    } catch {
-      // The panel was closed, or the node is unreachable, which the banner already reports.
-    }
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    const usage = await requestJson(`/usage/${id}`, { signal }).catch(() => null);
+    if (signal.aborted) return;
+    $("usage").classList.toggle("stale", !usage);
+    if (usage && !isStale()) draw(usage);
+    await sleep(POLL_MS);
   }
 }
 
 function draw(usage) {
   if (!usage.points.length) {
-    $("usage").replaceChildren(createElement("p", "No task has reported its usage yet.", "dim"));
+    $("usage").replaceChildren(createElement("p", "No recent data.", "dim"));
     return;
   }
   $("usage").replaceChildren(
@@ -46,7 +53,7 @@ function drawGraph({ now, interval, points }, title, column, minScale, format) {
   const last = points.at(-1);
   const current = isGap(last[0], now)
     ? "no current data"
-    : `${format(last[column])} in ${pluralize(last[3], "task")}`;
+    : `${format(last[column])} in ${pluralize(last[3], "replica")}`;
   const graph = createSvg(
     "svg",
     {

@@ -12,7 +12,7 @@ from swarmd.api.protos.condition_pb2 import GetConditionResponse, NodeCondition
 from swarmd.api.protos.states_pb2 import ServiceState
 from swarmd.features.docker_json.enums import AVAILABILITIES, NODE_STATES
 from swarmd.rules import labels
-from swarmd.rules.display import commits
+from swarmd.rules.display import commits, words
 from swarmd.rules.display.next_run import find_next_run
 from swarmd.rules.display.runs import describe_last
 from swarmd.rules.jobs import runs
@@ -32,6 +32,7 @@ def node_view(node: api.Node, all_tasks: Iterable[api.Task]) -> View:
     active = [task for task in all_tasks if tasks.is_assigned(task)]
     reserved = [task.spec.resources.reservations for task in active]
     total = node.description.resources
+    is_active = node.spec.availability == api.NodeSpec.Availability.ACTIVE
     return {
         "id": node.id,
         "name": node.description.hostname or node.id,
@@ -41,6 +42,7 @@ def node_view(node: api.Node, all_tasks: Iterable[api.Task]) -> View:
         "state": NODE_STATES.name(node.status.state),
         "degraded": node_problems.is_degraded(node),
         "problems": node_problems.summaries(node),
+        "actions": ["drain" if is_active else "activate"],
         "availability": AVAILABILITIES.name(node.spec.availability),
         "cpus": [sum(resources.nano_cpus for resources in reserved) / 1e9, total.nano_cpus / 1e9],
         "memory": [sum(resources.memory_bytes for resources in reserved), total.memory_bytes],
@@ -61,9 +63,8 @@ def service_view(
         "command": shlex.join([*container.command, *container.args])[:_MAX_COMMAND_CHARS],
         "ports": _describe_ports(service),
         "mode": (service.spec.WhichOneof("mode") or "replicated").replace("_", " "),
-        "scales": services.is_replicated(service),
-        # Starting a finished job again would run it again.
-        "stops": bool(state.desired) or runs.is_scheduled(service) or not services.is_job(service),
+        "actions": _list_actions(service, state),
+        "replicas": service.spec.replicated.replicas,
         "running": state.running,
         "wanted": state.desired,
         "state": state.state,
@@ -76,11 +77,24 @@ def service_view(
         "commit": commits.describe(state.commit),
         "releases": sorted(state.other_releases.items()),
         "restarts": state.restarts if state.desired else None,
-        "failure": {"at": last.at, "error": last.err, "task": last.task_id}
+        "failure": {"at": last.at, "error": words.brief_error(last.err), "task": last.task_id}
         if last.task_id
         else None,
         "schedule": {"last": _last_run(service, all_tasks), "next": next_run} if next_run else None,
     }
+
+
+def _list_actions(service: api.Service, state: ServiceState) -> list[str]:
+    if state.state == State.STOPPED:
+        return ["start"]
+    is_job = services.is_job(service) or runs.has_schedule(service)
+    actions = ["run now" if is_job else "restart", "roll back"]
+    if services.is_replicated(service) and not is_job:
+        actions.insert(0, "scale")
+    # Starting a finished job again would run it again.
+    if state.desired or runs.has_schedule(service) or not is_job:
+        actions.append("stop")
+    return actions
 
 
 def _last_run(service: api.Service, all_tasks: Sequence[api.Task]) -> dict[str, Any] | None:

@@ -36,6 +36,7 @@ ROUTES: Final = {
     "GET /swarmd/pages": Scope.CLUSTER,
     "POST /swarmd/pages": Scope.CLUSTER,
     "DELETE /swarmd/pages": Scope.MIXED,
+    "DELETE /swarmd/pages/{key}": Scope.CLUSTER,
     "GET /swarm": Scope.ADMIN,  # otherwise, `docker swarm join-token` would print an empty token
     "POST /swarm/update": Scope.ADMIN,
     "GET /swarm/unlockkey": Scope.ADMIN,

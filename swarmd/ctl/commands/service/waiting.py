@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Sequence
-from typing import Final
 
 import click
 
@@ -16,12 +15,8 @@ from swarmd.ctl.rollout.options import Options
 from swarmd.ctl.rollout.service_changes import Change
 from swarmd.errors import ExitStatus
 from swarmd.rpc.lists import if_supported
+from swarmd.rules.display.outcomes import describe_not_awaited
 from swarmd.rules.program_names import name_of
-
-_NOT_AWAITED: Final = (
-    "the change was made but not awaited: a leader of swarmd 0.8.0 cannot follow it while a manager"
-    " joins, or if the service has no revision yet"
-)
 
 
 async def wait_for(
@@ -38,7 +33,7 @@ async def wait_for(
     try:
         operation = await if_supported(start_operation(control, request, options.timeout_seconds))
         if operation is None:
-            warn(printable(f"{_NOT_AWAITED}; check it with `swarmctl service ps {names}`"))
+            warn(printable(describe_not_awaited(names)))
             return None
         return await service_changes.follow(control, operation, options, done)
     except asyncio.CancelledError:  # Ctrl+C stops the client only
