@@ -139,6 +139,8 @@ def _time_dashboard(revision: int) -> Results:
         headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
         request = urllib.request.Request(f"{link.partition('?')[0]}{path}", body, headers)
         with urllib.request.urlopen(request) as response:
+            if path.startswith("logs/"):
+                response.readline()  # The first record has no lines.
             return json.loads(response.readline())
 
     begin = time.monotonic()

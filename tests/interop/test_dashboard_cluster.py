@@ -8,7 +8,15 @@ from tests.integration.deployments.stacks import ctl, write_release
 from tests.support.consistency.quorum import host_pids, join_environment, suspend
 from tests.support.nodes.cluster import RealNode
 from tests.support.servers.browser import browser, skip_reason
-from tests.support.servers.dashboard import card, enable_dashboard, open_dashboard, row, wait_text
+from tests.support.servers.dashboard import (
+    card,
+    confirm,
+    enable_dashboard,
+    open_dashboard,
+    press_button,
+    row,
+    wait_text,
+)
 from tests.support.versions.releases import LAST_RELEASE, UpgradableNode, check_out, install_release
 
 pytestmark = [
@@ -34,6 +42,13 @@ def test_previous_leader_and_lost_quorum(tmp_path):
             wait_text(page, row("shop_web"), ".memory", "MiB$")
             wait_text(page, "document", "#totals", "^2 nodes · 2 services · 1 replica running$")
             wait_text(page, "document", "#managers", "old leader")
+
+            ctl(old, f"{write_release(tmp_path, 2)} shop")
+            page.click(".history summary")
+            press_button(page, "Roll back", ".history")
+            assert "no preview" in page.text("#changes")
+            confirm(page)
+            wait_text(page, card("shop"), ".latest", "^Revision 3: stack rollback to 1")
 
             with suspend(host_pids(old)):
                 wait_text(page, "document", "#problems", "^This node cannot reach a manager")

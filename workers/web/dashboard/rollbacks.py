@@ -9,6 +9,7 @@ from swarmd import api
 from swarmd.api.protos.deployments_pb2 import (
     AwaitChangesRequest,
     Deployment,
+    ListDeploymentsRequest,
     StartDeploymentRequest,
 )
 from swarmd.api.protos.deployments_pb2_grpc import DeploymentsStub
@@ -17,6 +18,7 @@ from swarmd.common import ids
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc import rollbacks
 from swarmd.rpc.lists import if_supported
+from swarmd.rpc.unsupported import joining_error
 from swarmd.rules.releases import spec_diff
 from swarmd.rules.releases.rollbacks import Target
 from workers.web.cluster import Cluster
@@ -74,6 +76,9 @@ async def roll_back_stack(cluster: Cluster, name: str, body: Mapping[str, Any]) 
         preview = await preview_stack(cluster, name, revision)
         if body["shown"] != preview.get("target"):
             raise HttpError(409, f"the stack {_CHANGED}")
+    stub: Any = DeploymentsStub(cluster.channel)
+    if (await stub.ListDeployments(ListDeploymentsRequest(stack=name))).unsupported:
+        raise HttpError(409, str(joining_error()))
     return await operations.start(cluster, _create_request(name, revision))
 
 
