@@ -93,7 +93,7 @@ def test_operator_of_one_stack_uses_a_forwarded_page(site):
 
             token = page.run("sessionStorage.session")
             assert "404" == request_status(server.node, token)
-            command.send_signal(signal.SIGINT)
+            command.send_signal(signal.SIGHUP)
             assert 130 == command.wait()
             assert "403" == request_status(server.node, token)
 

@@ -1,5 +1,6 @@
 """A dashboard that stays open through restarts and outages, in a real Chromium."""
 
+import contextlib
 import os
 import signal
 import socket
@@ -197,3 +198,15 @@ def test_read_only_tab_stays_read_only(node):
         open_panel(page, "tabs")
         assert "Read-only" in page.text("#details")
         assert "" == page.text("#actions")
+
+
+def test_logs_of_hidden_tabs_leave_connections_for_the_visible_one(node, counter):
+    with browser() as page:
+        with contextlib.ExitStack() as tabs:
+            for _ in range(4):
+                open_dashboard(page, node)
+                open_panel(page, "counter")
+                wait_counted(page, counter)
+                wait_text(page, "document", "#tasks", "running")
+                tabs.enter_context(page.new_tab())
+        wait_counted(page, counter)

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import signal
 import socket
 import sys
 import threading
@@ -47,6 +48,9 @@ def ui(settings: Settings, read_only: bool, only_print: bool, end: bool) -> int:
     if host is None:
         _show(result["Link"], only_print=only_print)
         return 0
+    for number in (signal.SIGHUP, signal.SIGTERM):  # These must also end the session.
+        if signal.getsignal(number) is signal.SIG_DFL:
+            signal.signal(number, signal.default_int_handler)
     with dashboard.forward(host, result["Link"]) as link:
         try:
             _show(link, only_print=only_print)

@@ -5,6 +5,8 @@ import { readRecords, request } from "./session.js";
 
 const RETRY_MS = 1000;
 let lines = []; // {at, task, searchText, element}, oldest first
+// A browser opens only six connections to a port, so a hidden tab gives up that of its log.
+let visibility = new AbortController();
 
 // Follow the log until `signal` is aborted. `nameOf` returns the name of a line's replica.
 export async function followLogs(service, nameOf, signal) {
@@ -13,8 +15,12 @@ export async function followLogs(service, nameOf, signal) {
   setText($("log-command"), `swarmd logs --tail all ${service.name}`);
   drawInterruption("");
   while (!signal.aborted) {
-    const cause = await readLog(service.id, nameOf, signal).catch((error) => error.message);
-    if (!signal.aborted) drawInterruption(`The log is interrupted (${cause}); retrying.`);
+    if (!document.hidden) {
+      const reading = AbortSignal.any([signal, visibility.signal]);
+      const cause = await readLog(service.id, nameOf, reading).catch((error) => error.message);
+      if (signal.aborted) return;
+      drawInterruption(reading.aborted ? "Resuming the log…" : `The log is interrupted: ${cause}`);
+    }
     await sleep(RETRY_MS);
   }
 }
@@ -92,3 +98,7 @@ $("log-search").oninput = () => {
   drawCount();
   $("logs").scrollTop = $("logs").scrollHeight;
 };
+document.addEventListener("visibilitychange", () => {
+  visibility.abort();
+  visibility = new AbortController();
+});

@@ -1,5 +1,6 @@
 // Authenticated requests. Session storage is private to this port and tab, unlike a cookie.
 
+const TIMEOUT_MS = 35_000; // The node waits 30 seconds for a manager.
 const issued = document.querySelector("meta[name=session]").content;
 const ending = new AbortController();
 let token = issued;
@@ -36,7 +37,10 @@ export async function request(path, options = {}) {
   throw Object.assign(new Error(message), { status: response.status });
 }
 
-export const requestJson = async (path, options) => (await request(path, options)).json();
+// The time limit also keeps the browser from sending a queued action much later.
+export async function requestJson(path, options) {
+  return (await request(path, { ...options, signal: AbortSignal.timeout(TIMEOUT_MS) })).json();
+}
 
 // Yield the records of a JSON lines response, in batches as they arrive.
 export async function* readRecords(response) {

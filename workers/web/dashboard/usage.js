@@ -19,7 +19,7 @@ const [WIDTH, HEIGHT] = [300, 60];
 export async function followUsage(id, signal) {
   $("usage").replaceChildren();
   while (!signal.aborted) {
-    const usage = await requestJson(`/usage/${id}`, { signal }).catch(() => null);
+    const usage = await requestJson(`/usage/${id}`).catch(() => null);
     if (signal.aborted) return;
     $("usage").classList.toggle("stale", !usage);
     if (usage && !isStale()) draw(usage);
