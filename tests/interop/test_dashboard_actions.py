@@ -115,11 +115,11 @@ def test_history_shows_the_rollback_of_one_service(node, page, tmp_path):
     deploy(node, tmp_path, "one", web=2, db=1)
     open_panel(page, "one_web")
     press_button(page, "Roll back")
-    assert "Roll back one_web to revision 1?" == page.text("#question")
+    assert "Roll back one_web to its own revision 1?" == page.text("#question")
     confirm(page)
     wait_text(page, "document", "#details-journal", "^[\\d:]+ .*rolled back: revision 3")
     page.click("#close")
-    shown = open_history(page, "one", "^Revision 3: rollback, .* by dashboard")
+    shown = open_history(page, "one", "^Revision 3: rollback, .* by .+ .dashboard.")
     listed = ctl(node, "stack history --format={{.Revision}}:{{.Action}} one").stdout.splitlines()
     for text, fields in zip(reversed(shown), listed, strict=True):
         assert text.startswith(f"Revision {fields.replace(':', ': ')}")
@@ -133,7 +133,9 @@ def test_history_shows_the_rollback_of_one_service(node, page, tmp_path):
 
 def test_preview_compares_the_revision_with_the_current_state(node, page, tmp_path):
     deploy(node, tmp_path, "two", web=1)
+    ctl(node, "restart two")
     deploy(node, tmp_path, "two", web=2, cache=1)
+    ctl(node, "restart two_web")
     open_history(page, "two", "^Revision 2: .* succeeded$")
     press_button(page, "Roll back", ".history")
     assert "Roll back two to revision 1?" == page.text("#question")
@@ -147,6 +149,9 @@ def test_preview_compares_the_revision_with_the_current_state(node, page, tmp_pa
     press_button(page, "Roll back to this", ".history")
     assert "Nothing to change: two already matches revision 1" == page.text("#action-error")
     assert page.run("document.querySelector('#confirm').disabled")
+    close_dialog(page)
+    press_button(page, "Restore anyway", ".history")
+    assert page.text("#changes").startswith("This revision was rolled back by revision 3.")
 
 
 @pytest.mark.parametrize("command", ["restart solo", "service scale solo=2", "stop solo"])
@@ -176,6 +181,25 @@ def test_job_runs_now_and_reports_its_failure(node, page, tmp_path):
     press_button(page, "Run now")
     page.click("#confirm")
     wait_text(page, "document", "#action-error", "No such file")
+
+
+def test_dialog_says_that_a_job_is_already_running(node, page):
+    create(node, "billing", "exec sleep 1000", "--mode=replicated-job")
+    open_panel(page, "billing")
+    wait_text(page, "document", "#summary", "Running 1 of 1")
+    press_button(page, "Run now")
+    assert "billing is already running. Run it once more?" == page.text("#question")
+
+
+def test_action_is_sent_if_streams_have_all_connections(node, page):
+    create(node, "busy", "echo started; exec sleep 1000")
+    open_panel(page, "busy")
+    wait_text(page, "document", "#logs", "started")
+    streams = "Promise.all([1, 2, 3, 4].map(number => session.request(`/live?${number}`)))"
+    page.run(f"import('/session.js').then(async session => void (window.others = await {streams}))")
+    press_button(page, "Stop")
+    confirm(page)
+    wait_text(page, row("busy"), ".state", "^stopped$")
 
 
 def test_focus_stays_on_the_buttons_and_a_removed_program_has_none(node, page):

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 from swarmd import api
 from swarmd.api.protos.deployments_pb2 import Deployment, StartDeploymentResponse
-from swarmd.rules.releases import spec_diff
+from swarmd.rules.releases import rollbacks, spec_diff
 from swarmd.store import WriteTx
 from workers.manager.deployments import changes
 
@@ -37,7 +37,7 @@ def _describe(
         elif member.change == Deployment.CREATE:
             yield f"{name}: added"
         elif member.change != Deployment.RETRY and (
-            differences := spec_diff.compare(before[name].spec, after[name].spec)
+            differences := rollbacks.Target(after[name].spec).changes(before[name])
         ):
             yield f"{name}:"
             for item in differences:  # A role may hide the values.

@@ -12,12 +12,16 @@ const ACTIONS = {
     `swarmctl service scale ${name}=${count}`,
   ],
   restart: ({ name }) => [`Restart ${name}?`, `swarmd restart ${name}`],
-  "run now": ({ name }) => [`Run ${name} now?`, `swarmd restart ${name}`],
+  "run now": ({ name, running }) => [
+    running ? `${name} is already running. Run it once more?` : `Run ${name} now?`,
+    `swarmd restart ${name}`,
+  ],
   stop: ({ name }) => [`Stop ${name} until you start it again?`, `swarmd stop ${name}`],
   start: ({ name }) => [`Start ${name}?`, `swarmd start ${name}`],
-  "roll back": ({ name, revision, to }) => [
-    `Roll back ${name}${to ? ` to ${to}` : ""}?`,
-    `swarmd rollback ${revision ? `--to ${revision} ` : ""}${name}`,
+  "roll back": ({ name, stack, isStack, revision, to }) => [
+    // A service of a stack has other revision numbers than the stack's history.
+    `Roll back ${name}${to ? ` to ${stack ? "its own " : ""}${to}` : ""}?`,
+    `swarmd rollback ${isStack && revision ? `--to ${revision} ` : ""}${name}`,
   ],
   drain: ({ name }) => [
     `Drain ${name} and move its replicas to other nodes?`,
@@ -27,6 +31,10 @@ const ACTIONS = {
     `Allow replicas to run on ${name} again?`,
     `swarmctl node activate ${name}`,
   ],
+};
+const PROGRESS = {
+  sending: "Sending the request…",
+  waiting: "Waiting for the outcome. The action continues if you close this dialog.",
 };
 const dialog = $("action-dialog");
 let shown = null; // the request that the dialog displays
@@ -72,6 +80,7 @@ async function ask(request) {
   }
   if (dialog.open) return;
   request.to = preview.target;
+  if (preview.number) preview.lines.unshift(...target.describeRevision(preview.number));
   $("count").value = request.count = target.replicas ?? 0;
   open(request, preview.failed ? "refused" : "asking", preview);
   if (action === "scale") $("count").select();
@@ -83,36 +92,36 @@ function open(request, phase, result) {
   shown = request;
   draw(phase, result);
   dialog.showModal();
+  dialog.scrollTop = 0;
 }
 
-// The phase is "asking", "refused", "waiting" or "ended".
+// The phase is "asking", "refused", "sending", "waiting" or "ended".
 function draw(phase, { failed, lines = [] }) {
   drawCommand();
   const text = [...(shown.warnings ?? []), ...lines].join("\n");
   setText($("changes"), failed ? "" : text);
   setText($("action-error"), failed ? text : "");
-  $("action-progress").hidden = phase !== "waiting";
+  setText($("action-progress"), PROGRESS[phase] ?? "");
   $("count-field").hidden = shown.action !== "scale";
   $("count").disabled = phase !== "asking";
   setText($("confirm"), capitalize(shown.action));
   setText($("cancel"), phase === "asking" ? "Cancel" : "Close");
   $("confirm").isBlocked = phase !== "asking";
-  $("confirm").hidden = phase === "waiting" || phase === "ended";
+  $("confirm").hidden = phase !== "asking" && phase !== "refused";
   enableAction($("confirm"));
   if (dialog.open && $("confirm").disabled) $("cancel").focus();
 }
 
 function drawCommand() {
   const { action, target, to, count } = shown;
-  const revision = target.isStack ? target.revision : 0;
-  const [question, command] = ACTIONS[action]({ name: target.name, revision, to }, count);
+  const [question, command] = ACTIONS[action]({ ...target, to }, count);
   setText($("question"), question);
   setText($("command"), command);
 }
 
 // Run the action. If the dialog has been closed meanwhile, only a failure opens it again.
 async function run(request) {
-  draw("waiting", {});
+  draw("sending", {});
   const result = await follow(request, await send(request));
   const hasText = result.failed || result.lines?.length || request.warnings?.length;
   if (isShown(request) && hasText) draw("ended", result);
@@ -151,11 +160,11 @@ const describeUnknown = (cause) => ({ failed: true, lines: [`The outcome is unkn
 async function follow(request, state) {
   while (state.operation) {
     if (sessionEnd.aborted) return describeUnknown("this session has ended");
+    if (isShown(request)) draw("waiting", state);
     // With the version, the request occupies one of the browser's few connections until a change.
     const version = isShown(request) ? state.version : 0;
     try {
       state = await requestJson(`/operation/${state.operation}?version=${version}`);
-      if (state.operation && isShown(request)) draw("waiting", state);
       if (state.operation && !version) await sleep(POLL_MS);
     } catch (error) {
       if (error.status < 500) return describeUnknown(error.message);

@@ -179,7 +179,7 @@ class DashboardApp:
         if action is None or not isinstance(body, dict):
             raise HttpError(404, "unknown action")
         host = await self._get_host(session.permissions)
-        author = f"{host.user} (dashboard)" if host.user else "dashboard"
+        author = f"{session.permissions.author} (dashboard)"
         cluster = Cluster(await host.channel(), author)
         _require_valid(session)  # a client can delay its request body
         result = await action(cluster, str(body.get("id", "")), body)

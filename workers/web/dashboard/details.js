@@ -131,7 +131,7 @@ function summaryRows(kind, item, cluster) {
     return [
       ["State", item.state, statusClass(item)],
       ["Reason", item.why],
-      ["Release", item.revision && `revision ${item.revision}`],
+      ["Release", item.revision && `${item.stack ? "its own " : ""}revision ${item.revision}`],
       ["Commit", item.commit],
       ["Also runs", describeReleases(item)],
       ["Last failure", item.failure && describeFailure(item.failure)],

@@ -35,10 +35,12 @@ export function drawDeployments(part, name, active, rows, readOnly) {
     ]),
   );
   renderIfChanged(part(".active"), active, () => active.map(createActive));
+  part(".history").rows = rows; // for the buttons, which outlive an update
   part(".history").hidden = !rows.length;
   setText(part("summary"), `History (${rows.length})`);
   const createRollback = (label, revision) => {
-    const target = { id: name, name, revision, isStack: true };
+    const describeRevision = (number) => describeTarget(part(".history").rows, number);
+    const target = { id: name, name, revision, isStack: true, describeRevision };
     return createButton(label, "roll back", () => target, () => part("summary"));
   };
   const mayRollBack = !readOnly && rows.some((row) => row.number && !row.current);
@@ -48,6 +50,11 @@ export function drawDeployments(part, name, active, rows, readOnly) {
   renderIfChanged(part(".history ol"), [rows, readOnly], () =>
     rows.map((row) => createHistoryItem(row, !readOnly && row.restorable && createRollback)),
   );
+}
+
+function describeTarget(rows, number) {
+  const { commit, undone } = rows.find((row) => row.number === number) ?? {};
+  return [undone && `This revision was ${undone}.`, commit && `Commit ${commit}`].filter(Boolean);
 }
 
 function createActive(deployment) {

@@ -15,7 +15,7 @@ from swarmd.api.protos.revisions_pb2 import (
 from swarmd.api.protos.revisions_pb2_grpc import ReleasesStub
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.rpc.lists import get_status_name
-from swarmd.rules.display import commits, history
+from swarmd.rules.display import history
 from swarmd.rules.releases.rollbacks import ROLLBACKS
 from workers.web.dashboard.views import View
 
@@ -102,7 +102,7 @@ def _revision_rows(
             "outcome": outcome,
             # The revision of an automatic rollback works, although its deployment has failed.
             "result": failures.get(client, outcome),
-            "commit": commits.describe(revision.commit),
+            "commit": f"{history.describe_commit(revision)} {revision.commit.subject}".strip(),
             "changes": history.describe_changes(name, revision),
             "current": is_current,
             "undone": undone.get(revision.number, ""),

@@ -77,7 +77,8 @@ class DashboardLauncher:
         body = await call.request.json()
         if unknown := [name for name in body if name.lower() != "readonly"]:
             raise HttpError(400, f"unknown field {unknown[0]}: only ReadOnly is supported")
-        permissions = Permissions(any(body.values()), call.request.uid, call.host.user)
+        author = call.request.caller.removeprefix("user ")
+        permissions = Permissions(any(body.values()), call.request.uid, call.host.user, author)
         port = self._choose_port(call)
         link = f"http://{_LOOPBACK}:{port.open()}/?key={port.links.create(permissions)}"
         return json_response({"Link": link}, 201)

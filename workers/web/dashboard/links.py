@@ -24,6 +24,8 @@ class Permissions:
     """The Unix user whose roles apply, or None for an admin's link."""
     user: str = ""
     """The name of that user, because a new user can get the same UID."""
+    author: str = ""
+    """The client that created the link, for the history."""
 
 
 class Session:

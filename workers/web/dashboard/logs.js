@@ -1,12 +1,10 @@
 // The log of a service, with a search field.
 
 import { $, createElement, formatDate, setText, sleep } from "./helpers.js";
-import { readRecords, request } from "./session.js";
+import { readRecords, releaseSignal, request } from "./session.js";
 
 const RETRY_MS = 1000;
 let lines = []; // {at, task, searchText, element}, oldest first
-// A browser opens only six connections to a port, so a hidden tab gives up that of its log.
-let visibility = new AbortController();
 
 // Follow the log until `signal` is aborted. `nameOf` returns the name of a line's replica.
 export async function followLogs(service, nameOf, signal) {
@@ -16,7 +14,7 @@ export async function followLogs(service, nameOf, signal) {
   drawInterruption("");
   while (!signal.aborted) {
     if (!document.hidden) {
-      const reading = AbortSignal.any([signal, visibility.signal]);
+      const reading = AbortSignal.any([signal, releaseSignal()]);
       const cause = await readLog(service.id, nameOf, reading).catch((error) => error.message);
       if (signal.aborted) return;
       drawInterruption(reading.aborted ? "Resuming the log…" : `The log is interrupted: ${cause}`);
@@ -98,7 +96,3 @@ $("log-search").oninput = () => {
   drawCount();
   $("logs").scrollTop = $("logs").scrollHeight;
 };
-document.addEventListener("visibilitychange", () => {
-  visibility.abort();
-  visibility = new AbortController();
-});

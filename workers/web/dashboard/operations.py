@@ -43,9 +43,13 @@ async def await_change(cluster: Cluster, change: messages.AwaitChangesRequest.Ch
 
 
 def require_unblocked(response: messages.StartDeploymentResponse) -> None:
-    if not response.HasField("deployment"):
-        obstacle = response.migration or f"the {deployments.title(response.other)}"
-        raise HttpError(409, f"{obstacle} is still running: try again when it has ended")
+    if response.HasField("deployment"):
+        return
+    other, remedy = response.other, "try again when it has ended"
+    if other.id and other.action == Deployment.DEPLOY:
+        remedy = f"to end and undo it, run `swarmd rollback {other.subject}` in a terminal"
+    obstacle = response.migration or f"the {deployments.title(other)}"
+    raise HttpError(409, f"{obstacle} is still running: {remedy}")
 
 
 async def poll(cluster: Cluster, deployment_id: str, known_version: int) -> View:

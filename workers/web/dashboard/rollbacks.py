@@ -67,7 +67,8 @@ async def preview_stack(cluster: Cluster, name: str, revision: object) -> View:
     target = f"revision {response.deployment.restored}"
     if not response.differences:
         raise HttpError(409, f"Nothing to change: {name} already matches {target}")
-    return {"target": target, "lines": [*response.differences, *response.deployment.warnings]}
+    lines = [*response.deployment.warnings, *response.differences]
+    return {"target": target, "number": response.deployment.restored, "lines": lines}
 
 
 async def roll_back_stack(cluster: Cluster, name: str, body: Mapping[str, Any]) -> View:

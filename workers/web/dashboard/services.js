@@ -88,7 +88,7 @@ function setValue(cell, value) {
 
 function describe(service) {
   const { schedule, why } = service;
-  const isExplained = service.state !== "stopped" && why !== schedule?.last?.outcome;
+  const isExplained = service.state !== "stopped" && !schedule?.last?.outcome.includes(why);
   const parts = isUpdating(service)
     ? [`${service.new} of ${service.wanted} updated`, why]
     : [isExplained && why, describeReleases(service)];

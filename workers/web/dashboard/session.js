@@ -1,6 +1,7 @@
 // Authenticated requests. Session storage is private to this port and tab, unlike a cookie.
 
 const TIMEOUT_MS = 35_000; // The node waits 30 seconds for a manager.
+const SLOW_MS = 4000; // longer than the poll of an operation
 const issued = document.querySelector("meta[name=session]").content;
 const ending = new AbortController();
 let token = issued;
@@ -37,9 +38,26 @@ export async function request(path, options = {}) {
   throw Object.assign(new Error(message), { status: response.status });
 }
 
+// A browser opens only six connections to a port, and queues other requests. A stream that can be
+// resumed gives up its connection on this signal: if the tab is hidden, or a request has to wait.
+let release = new AbortController();
+export const releaseSignal = () => release.signal;
+
+function releaseConnections() {
+  release.abort();
+  release = new AbortController();
+}
+document.addEventListener("visibilitychange", releaseConnections);
+
 // The time limit also keeps the browser from sending a queued action much later.
 export async function requestJson(path, options) {
-  return (await request(path, { ...options, signal: AbortSignal.timeout(TIMEOUT_MS) })).json();
+  const waiting = setTimeout(releaseConnections, SLOW_MS);
+  try {
+    const response = await request(path, { ...options, signal: AbortSignal.timeout(TIMEOUT_MS) });
+    return await response.json();
+  } finally {
+    clearTimeout(waiting);
+  }
 }
 
 // Yield the records of a JSON lines response, in batches as they arrive.

@@ -32,6 +32,12 @@ def test_rollback_marks_the_revision_whose_change_it_undoes():
     assert expected == [row["undone"] for row in listed]
 
 
+def test_commit_is_marked_if_some_services_have_another():
+    commit = {"id": "a" * 40, "subject": "Add a page"}
+    mixed = revision(1, commit=commit, other_commits=[{"services": ["web"]}])
+    assert ["aaaaaaa (partly) Add a page"] == [row["commit"] for row in rows(mixed)]
+
+
 def test_failed_lost_and_current_revisions_are_not_offered():
     failed = revision(3, "web", outcome=StackRevision.FAILED)
     listed = rows(revision(1), revision(2), failed, revision(4), problems={1: "no upload"})
