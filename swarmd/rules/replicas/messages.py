@@ -46,6 +46,8 @@ def program(summary: Summary, replica: Replica | None = None, limit: int = 0) ->
     worst = replica or summary.worst
     run = runs.last(service) if runs.is_scheduled(service) else None
     started_at = run.started_at if run else 0.0
+    is_paused = state.state == State.PAUSED
+    attempted_at = times.seconds(service.update_status.started_at) if is_paused else started_at
     is_recovering = runs.follows_failure(service) and state.state == State.FAILED
     return Program(
         state=state,
@@ -57,9 +59,9 @@ def program(summary: Summary, replica: Replica | None = None, limit: int = 0) ->
         last_run_at=started_at,
         is_endpoint=endpoint_variables.is_endpoint(service.spec.task.container.env),
         recovering_task_ids=[item.task.id for item in replicas if is_recovering],
-        has_crashed=state.last_failure.at > started_at
+        has_crashed=state.last_failure.at > attempted_at
         and state.state in _AFTER_CRASH
-        and (worst is None or state.state == State.PAUSED or _last_exit_failed(worst)),
+        and (worst is None or is_paused or _last_exit_failed(worst)),
     )
 
 

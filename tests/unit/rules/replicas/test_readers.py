@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from swarmd import api
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.explain_pb2 import ExplainServiceResponse
 from swarmd.api.protos.states_pb2 import ListStatesRequest
@@ -19,7 +20,7 @@ from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support.objects import store_helpers
 from tests.unit.manager.reports.alerts.cluster import Cluster
-from tests.unit.rules.replicas.cases import CASES, NOW
+from tests.unit.rules.replicas.cases import CASES, NOW, Case, exits, up, web
 from workers.manager.deployments import statuses
 from workers.manager.reports.alerts import targets
 from workers.manager.reports.monitoring import metrics
@@ -130,3 +131,12 @@ def test_cases_cover_every_state_and_rule():
         assert set(rules) == {
             next(rule for rule in rules if rule.applies(item)) for item in subjects
         }
+
+
+@pytest.mark.parametrize(("began_ago", "cause"), [(600, "paused its update"), (5, "its message")])
+def test_paused_update_is_not_blamed_on_an_earlier_crash(began_ago, cause, capsys):
+    service = web(update=api.UpdateStatus.PAUSED)
+    service.update_status.started_at.seconds = int(NOW - began_ago)
+    case = Case(service, [*exits(500), up(2)], "paused")
+    screens.show_table([Program(json_form.encode(messages.program(case.summarize())))])
+    assert cause in capsys.readouterr().out
