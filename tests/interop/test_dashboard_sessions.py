@@ -99,6 +99,14 @@ def test_page_and_its_log_outlive_restarts(node, phone, counter):
     wait_text(phone, "document", "#problems", "session has ended.* swarmctl ui$")
 
 
+def test_page_loads_itself_again_after_an_upgrade(node, phone, counter):
+    """The page sees another version in the next update, as after the restart of an upgrade."""
+    patch = '(parse => text => parse(text.replace(/"version":"[^"]+/, \'$&.1\')))(JSON.parse)'
+    phone.run(f"void (window.isSamePage = true, JSON.parse = {patch})")
+    phone.wait("!window.isSamePage")
+    wait_counted(phone, counter)
+
+
 @pytest.mark.parametrize("process", ["manager", "agent"])
 def test_log_resumes_after_a_crash(node, phone, counter, process):
     pid = node.worker_pid(process)

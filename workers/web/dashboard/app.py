@@ -16,6 +16,7 @@ from weakref import WeakValueDictionary
 
 from grpc import StatusCode, aio
 
+from swarmd import __version__
 from swarmd.api.protos.access_pb2 import Grant
 from swarmd.common import logs
 from swarmd.errors import NotFoundError, SwarmError
@@ -190,7 +191,7 @@ class DashboardApp:
 
 async def _stream_updates(feed: Feed, controls: Mapping[str, bool]) -> AsyncGenerator[View, None]:
     async for update in feed.changes():
-        yield {**update, **controls}
+        yield {**update, **controls, "version": __version__}
 
 
 def _read_number(request: Request, name: str) -> int:

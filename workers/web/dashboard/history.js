@@ -58,13 +58,14 @@ function describeTarget(rows, number) {
 }
 
 function createActive(deployment) {
+  const origin = describeOrigin(deployment.started, deployment.author);
   const heading = createElement(
     "p",
     "",
     "",
     createOutcome(deployment.state),
     createElement("b", deployment.command),
-    createElement("span", `started ${describeOrigin(deployment.started, deployment.author)}`, "dim"),
+    createElement("span", `started ${origin}`, "dim"),
     createElement("span", deployment.commit && `commit ${deployment.commit}`, "dim"),
   );
   const lines = deployment.progress.map(({ service, summary, reasons, done, desired }) => {

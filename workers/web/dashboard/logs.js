@@ -17,7 +17,8 @@ export async function followLogs(service, nameOf, signal) {
       const reading = AbortSignal.any([signal, releaseSignal()]);
       const cause = await readLog(service.id, nameOf, reading).catch((error) => error.message);
       if (signal.aborted) return;
-      drawInterruption(reading.aborted ? "Resuming the log…" : `The log is interrupted: ${cause}`);
+      const problem = `The log is interrupted: ${cause}`;
+      drawInterruption(reading.aborted ? "Resuming the log…" : problem);
     }
     await sleep(RETRY_MS);
   }

@@ -44,6 +44,11 @@ function handleUpdate(update) {
     drawDisconnected(`${cause}; retrying`, "swarmd status");
     return;
   }
+  cluster.version ??= update.version;
+  if (update.version !== cluster.version) {
+    location.reload(); // After an upgrade, this script may not understand the updates.
+    return;
+  }
   cluster.readOnly = update.readOnly;
   cluster.isAdmin = update.isAdmin;
   if (update.all) reset();
