@@ -13,13 +13,13 @@ from swarmd.api.protos.revisions_pb2 import (
     StackRevision,
 )
 from swarmd.api.protos.revisions_pb2_grpc import ReleasesStub
-from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.rpc.lists import get_status_name
 from swarmd.rules.display import history
 from swarmd.rules.releases.rollbacks import ROLLBACKS
+from workers.web.dashboard.stacks import CALL_OPTIONS
 from workers.web.dashboard.views import View
 
-_CALL_OPTIONS: Final = {"timeout": 30.0, "metadata": (NO_RECEIVE_LIMIT,)}
+_FAILED: Final = (StackRevision.FAILED, StackRevision.INTERRUPTED)
 
 
 class Histories:
@@ -53,7 +53,7 @@ class Histories:
         try:
             if name:
                 request = ListStackRevisionsRequest(name=name)
-                response = await self._stub.ListStackRevisions(request, **_CALL_OPTIONS)
+                response = await self._stub.ListStackRevisions(request, **CALL_OPTIONS)
         except aio.AioRpcError as error:
             if get_status_name(error) != "NOT_FOUND":  # The stack has just been removed.
                 raise
@@ -93,7 +93,7 @@ def _revision_rows(
     for revision in revisions:
         is_current = revision.number == revisions[-1].number
         outcome, client = history.describe_outcome(revision), revision.note.origin.client
-        is_usable = not (revision.number in problems or outcome in ("failed", "interrupted"))
+        is_usable = not (revision.number in problems or revision.outcome in _FAILED)
         yield {
             "number": revision.number,
             "at": times.seconds(revision.note.time),

@@ -26,14 +26,14 @@ from workers.web.dashboard.views import View
 _MAX_STAGED: Final = 20
 _MAX_FOLLOWED: Final = 10  # each is a concurrent call, which counts against the user's budget
 _LOG_LINES: Final = 5
-_CALL_OPTIONS: Final = {"timeout": 30.0, "metadata": (NO_RECEIVE_LIMIT,)}
+CALL_OPTIONS: Final = {"timeout": 30.0, "metadata": (NO_RECEIVE_LIMIT,)}
 
 
 async def read_deployments(channel: aio.Channel, previous: Mapping[str, View]) -> dict[str, View]:
     """Return the retained deployments by ID, with the progress of those that are active."""
     stub: Any = DeploymentsStub(channel)
     listed = (
-        await stub.ListDeployments(messages.ListDeploymentsRequest(), **_CALL_OPTIONS)
+        await stub.ListDeployments(messages.ListDeploymentsRequest(), **CALL_OPTIONS)
     ).deployments
     views = {}
     for deployment in listed:
@@ -46,7 +46,7 @@ async def read_deployments(channel: aio.Channel, previous: Mapping[str, View]) -
     async def add_progress(deployment: Deployment) -> None:
         version = deployment.meta.version.index
         request = messages.GetDeploymentRequest(id=deployment.id, known_version=version)
-        response = await stub.GetDeployment(request, **_CALL_OPTIONS)
+        response = await stub.GetDeployment(request, **CALL_OPTIONS)
         if response.deployment.meta.version.index == version:
             shown = {view["service"]: view for view in map(_progress_view, response.progress)}
             staged = (item for item in response.deployment.members if item.pending and item.staged)
@@ -111,7 +111,7 @@ def _progress_view(entry: messages.GetDeploymentResponse.Progress) -> View:
 async def read_domains(channel: aio.Channel) -> dict[str, View]:
     """Return the domains by service ID and name, because two services can claim one name."""
     stub: Any = ProxyStub(channel)
-    reply = await stub.ListDomains(ListDomainsRequest(), **_CALL_OPTIONS)
+    reply = await stub.ListDomains(ListDomainsRequest(), **CALL_OPTIONS)
     return {
         f"{status.service_id}/{status.name}{status.path}": _domain_view(
             status, list(reply.problems)
