@@ -11,7 +11,7 @@ MAINTENANCE = DocPage("cluster/maintenance.md")
 BACKUP = DocPage("features/backup.md")
 PACKAGE = "./swarmd_VERSION_ARCH.deb"
 """The placeholder for the package's file."""
-(_UPGRADE_STOPPED,) = DocPage("reference/upgrade-notes.md").blocks("From versions before")
+_UPGRADE_STOPPED, _ = DocPage("reference/upgrade-notes.md").blocks("From versions before")
 UPGRADE_STOPPED = _UPGRADE_STOPPED.replace(PACKAGE, "/srv/dist/swarmd_*.deb")
 """Upgrades one server from any release."""
 LIST_NODES, UPGRADE_NODE = MAINTENANCE.blocks("Upgrade by hand")
