@@ -8,6 +8,7 @@ import shutil
 import yaml
 
 from tests.packages import shop
+from tests.packages.examples import short_file
 from tests.packages.examples.steps import (
     ADDRESS,
     CONTAINERS,
@@ -24,7 +25,6 @@ from tests.packages.examples.steps import (
 )
 from tests.packages.procedures import BACKUP
 from tests.support.manual.doc_page import DocPage
-from tests.support.paths import ROOT
 
 BACKUP_FILES = ("cluster.backup", "data.tar")
 
@@ -32,12 +32,6 @@ BACKUP_FILES = ("cluster.backup", "data.tar")
 def reboot(cloud, server):
     cloud.power_off(server)
     cloud.power_on(server)
-
-
-def contains(whole, part):
-    if isinstance(part, dict):
-        return all(key in whole and contains(whole[key], value) for key, value in part.items())
-    return whole == part
 
 
 class TestShop:
@@ -90,27 +84,15 @@ class TestShop:
         assert fetch(cloud, f"{SITE}/orders -X POST") == {"order": 1}
 
     def test_guide_single_program(self, server):
-        start, change, remove = GUIDE["Keep a program running"]
-        in_directory = "mkdir -p /root/clock; cd /root/clock; {}".format
-        assert "clock: running" in server.check(in_directory(start))
-        assert "JST" in server.check(in_directory(change))
+        start, change_and_remove = GUIDE["Keep a program running"]
+        change, remove = change_and_remove.splitlines()
+        assert "clock: running" in server.check(start)
+        assert "JST" in server.check(change)
         assert server.check(remove) == "Removed clock"
-        (server.tree / "root/clock/compose.yml").write_text(GUIDE["Describe your programs"][0])
-        assert "runs as root, in /root/clock" in server.check(in_directory("swarmd deploy"))
-        assert "JST" in server.check("swarmd logs clock; swarmd rm clock")
 
-    def test_guide_excerpts_match_the_example(self, server):
-        _, minimal = GUIDE["Describe your programs"]
-        (job, _), (secret, variable, _) = GUIDE["Schedule a job"], GUIDE["Use secrets"]
-        stack = yaml.safe_load((ROOT / "docs/examples/one-server/compose.yml").read_text())
-        for service in stack["services"].values():
-            service["x-swarmd"] = stack["x-swarmd-defaults"] | service.get("x-swarmd", {})
-        assert contains(stack, yaml.safe_load(minimal + secret))
-        assert contains(stack["services"]["report"], yaml.safe_load(job))
-        assert contains(stack["services"]["web"], yaml.safe_load(variable))
-        server.check(
-            f"cd ~/shop; swarmctl stack deploy --dry-run -c - new <<<{shlex.quote(minimal)}"
-        )
+    def test_guide_has_the_tested_file(self):
+        (text,) = GUIDE["Describe your application"]
+        assert yaml.safe_load(text) == yaml.safe_load(short_file.COMPOSE)
 
     def test_guide_status_and_logs(self, server):
         (status, _), (logs,) = GUIDE["Check the status"], GUIDE["Read the logs"]
@@ -127,11 +109,11 @@ class TestShop:
             assert fetch(cloud)["version"] == 1
 
     def test_guide_job(self, server):
-        _, run = GUIDE["Schedule a job"]
+        (run,) = GUIDE["Run a job"]
         assert "orders: 1 shipped" in server.check(run)
 
     def test_guide_password_change(self, cloud, server):
-        *_, change = GUIDE["Use secrets"]
+        (change,) = GUIDE["Change a password"]
         server.check(f"cd ~/shop; {change}")
         assert server.check("REDISCLI_AUTH=$(cat ~/shop/redis-password) redis-cli ping") == "PONG"
         assert fetch(cloud)["shipped"] == 1

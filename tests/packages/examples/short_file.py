@@ -1,37 +1,14 @@
-"""A Django project with Celery is safe with the shortest file, as a user with sudo deploys it."""
+"""A Django project with Celery is safe with the README's file, as a user with sudo deploys it."""
 
 import json
 import shlex
 import textwrap
 
 from tests.packages.examples.steps import ADDRESS, SITE, no_failed_requests
+from tests.packages.manual import README
+from tests.support.manual.doc_page import code_blocks
 
-COMPOSE = """
-x-swarmd-defaults:
-  artifact: .
-  artifact_setup: python3 -m venv .venv && .venv/bin/pip install -r requirements.txt
-  secret_env_file: app
-services:
-  migrate:
-    image: host
-    command: .venv/bin/python manage.py migrate
-  web:
-    image: host
-    command: .venv/bin/gunicorn shop.wsgi
-    ports: ["8000:80"]
-    depends_on: {migrate: {condition: service_completed_successfully}}
-    x-swarmd: {auto_port: true, health_http: /}
-  worker:
-    image: host
-    command: .venv/bin/celery -A shop worker
-  billing:
-    image: host
-    command: .venv/bin/python manage.py bill
-    deploy: {mode: replicated-job}
-    x-swarmd: {schedule: 0 3 * * *}
-secrets:
-  app: {file: .env}
-"""
+COMPOSE = code_blocks(README)[0]
 KEY = "django-insecure-4$k9$abc_(x)#2$$z"
 FILES = {
     "compose.yml": COMPOSE,

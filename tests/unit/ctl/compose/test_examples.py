@@ -274,9 +274,9 @@ def test_docker_example(name: str):
 
 
 def test_manual_example():
-    (text,) = DocPage("server/stacks.md").blocks("Write a stack file")
-    result = stack(text, files={"key.txt": b"k", "web.env": b"A=1\n"})
-    assert {"st_web", "st_cache", "st_migrate"} == set(result.services)
-    assert "replicated_job" == result.services["st_migrate"].WhichOneof("mode")
+    (text,) = DocPage("server/first-steps.md").blocks("Describe your application")
+    result = stack(text, files={".env": b"A=1\n"})
+    assert {"st_migrate", "st_web", "st_worker", "st_billing"} == set(result.services)
+    assert "replicated_job" == result.services["st_billing"].WhichOneof("mode")
     # This cluster has no routing mesh, which explains the warnings about the published port.
     assert [] == [notice for notice in result.notices if "port 8000" not in notice]
