@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from functools import partial
+from pathlib import Path
 
 from swarmd import api
 from swarmd.api import images, nodes
@@ -11,7 +12,7 @@ from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_named, list_stack_objects
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.stack import Stack
-from swarmd.ctl.stacks import new_volumes
+from swarmd.ctl.stacks import new_volumes, unsafe_programs
 from swarmd.errors import FailedPreconditionError
 from swarmd.rules.display import host_defaults, words
 from swarmd.rules.lifecycle import stopping
@@ -19,16 +20,18 @@ from swarmd.rules.scheduling.engines import EngineKind
 
 
 async def check(
-    control: Control, stack: Stack, members: Sequence[api.Node], *, waits: bool
+    control: Control, stack: Stack, project: Path, members: Sequence[api.Node], *, waits: bool
 ) -> None:
-    """Raise FailedPreconditionError if a new container has no engine, or its data is ambiguous."""
+    """Raise SwarmError if a new service is unsafe, has no engine, or its data is ambiguous."""
     existing = await list_stack_objects(control, "service", stack.name)
-    containers = [
-        name
+    new = {
+        name: spec
         for name, spec in stack.services.items()
-        if not (name in existing or images.is_host(spec.task.container.image))
-        and not stopping.is_off(spec)
-    ]
+        if not (name in existing or stopping.is_off(spec))
+    }
+    containers = [name for name in new if not images.is_host(new[name].task.container.image)]
+    processes = [spec for name, spec in new.items() if name not in containers]
+    await unsafe_programs.check(control, processes, project)
     if containers and not any(map(_may_run_containers, members)):
         problem = (
             f"no server has Docker Engine, which {words.listed(containers)} would need. Install"

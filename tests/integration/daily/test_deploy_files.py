@@ -191,6 +191,27 @@ def test_file_without_an_effect_is_not_mentioned(node, shell):
     assert (result.returncode, variable(node, "URL")) == (0, "$SITE/x")
 
 
+@pytest.mark.parametrize("program", ["web -- sleep 2d", "old -- sleep 1d"])
+def test_started_program_does_not_run_twice(node, shell, program):
+    shell.run(f"start --detach {program}")
+    before = node.settled()
+    output = shell.run("deploy", 1)
+    assert (node.settled(), len(before)) == (before, 1)
+    follow(node, output, "swarmd rm")
+    shell.run("deploy")
+    assert len(node.settled()) == 1
+
+
+@pytest.mark.parametrize(
+    ("arguments", "status"),
+    [("", 1), ("--appendonly yes", 1), ("--dir /srv", 0), ("--save ''", 0), ("/redis.conf", 0)],
+)
+def test_redis_needs_a_directory(shell, arguments, status):
+    text = COMPOSE.replace("sleep 1d", f"/usr/bin/redis-server {arguments}")
+    (shell.directory / "compose.yml").write_text(text)
+    assert ("data_directory" in shell.run("deploy --dry-run", status)) == bool(status)
+
+
 def test_command_moves_to_a_file(node, shell):
     (shell.directory / "compose.yml").write_text(
         "x-app: &app {image: host, network_mode: host, deploy: {update_config: {monitor: 1s}}}\n"

@@ -206,7 +206,8 @@ async def deploy(
         linked_paths.label_services(desired, sources.project)
     _warn(*desired.notices, *excluded_node_warnings(desired, members, networks))
     if options.is_daily:
-        await new_programs.check(control, desired, members, waits=not (dry_run or options.detach))
+        waits = not (dry_run or options.detach)
+        await new_programs.check(control, desired, sources.project, members, waits=waits)
     credentials = await _find_credentials(desired) if with_registry_auth else {}
     settings = DeploySettings(
         prune, credentials, resolve_image, empty_data=empty_data, refuses_obsolete=options.is_daily
