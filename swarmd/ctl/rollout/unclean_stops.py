@@ -44,7 +44,8 @@ class UncleanStops:
 
         The deployment itself does not wait, so that it never delays a rollback.
         """
-        if not (ids := [service.id for service in services if service.endpoint.ports]):
+        ids = [item.id for item in services if item.endpoint.ports or item.endpoint.virtual_ips]
+        if not ids:
             return
         call = self._control.watch.Watch(_watch_request(ids))
         with contextlib.suppress(aio.AioRpcError, SwarmError, StopAsyncIteration, TimeoutError):

@@ -24,8 +24,12 @@ def published_port(service: api.Service | api.Task) -> int:
 
 
 def request_seconds(task: api.Task) -> float:
-    """Return how long a task's stop signal may wait for the proxy and other TCP clients."""
-    if not any(port.protocol == api.PortConfig.TCP for port in task.endpoint.ports):
+    """Return how long a task's stop signal may wait for the proxy and other TCP clients.
+
+    Without a published port, only a web server waits: the connections of a database stay open.
+    """
+    is_published = any(port.protocol == api.PortConfig.TCP for port in task.endpoint.ports)
+    if not (is_published or (task.networks and options.of_task(task).health_http)):
         return 0.0
     return max(_REQUEST_SECONDS, defaults.stop_grace(task.spec))
 

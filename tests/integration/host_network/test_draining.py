@@ -1,4 +1,4 @@
-"""The open connections of published ports, to a server that exits at its stop signal."""
+"""The open connections to a server that exits at its stop signal."""
 
 import contextlib
 import json
@@ -22,6 +22,16 @@ def echo(client):
 server = socket.create_server(("", int(os.environ.get("PORT", 80))))
 while True:
     threading.Thread(target=echo, args=server.accept()[:1]).start()
+"""
+WEB_SERVER = r"""
+import os, socket, threading
+def respond(client):
+    with client:
+        while client.recv(1000):
+            client.sendall(b"HTTP/1.0 200 %d\r\n\r\n" % os.getpid())
+server = socket.create_server(("", 80))
+while True:
+    threading.Thread(target=respond, args=server.accept()[:1]).start()
 """
 KINDS = {
     "host": {"network_mode": "host", "x-swarmd": {"auto_port": True}},
@@ -98,6 +108,31 @@ def test_each_old_task_runs_until_its_own_connection_closes(site, deploy, kind):
             assert is_answered(connection), name
             connection.close()
             wait(lambda process=process: not process.is_running(), f"the exit after {name}")
+
+
+@pytest.mark.parametrize("node", ["first", "second"])
+def test_old_web_server_runs_until_a_connection_by_name_closes(site, node):
+    flags = ("--name=api", "--network=back", "--private-network", "--health-http=80/")
+    flags += (f"--constraint=node.id=={site.first.id}", "--update-order=start-first")
+    site.ctl("service", "create", *flags, "host", sys.executable, "-Sc", WEB_SERVER)
+    try:
+        template = "--format={{(index .Endpoint.VirtualIPs 0).Addr}}"
+        address = site.ctl("service", "inspect", template, "api").partition("/")[0]
+        with in_network_namespace(getattr(site, node).host.name):
+            connection = socket.create_connection((address, 80), 10)
+        with connection:
+            connection.sendall(b"first")
+            response = connection.recv(100)
+            # Two replacements outlast the wait for DNS caches.
+            for _ in range(2):
+                old = site.task("api").pid
+                site.ctl("service", "update", "--detach", "--force", "api")
+                wait(lambda old=old: site.task("api").pid != old, "the replacement")
+            connection.sendall(b"second")
+            assert connection.recv(100) == response
+        wait(lambda: not psutil.pid_exists(int(response.split()[2])), "the exit")
+    finally:
+        site.ctl("service", "rm", "api")
 
 
 def test_update_continues_while_replicas_drain(site, deploy):

@@ -150,8 +150,8 @@ class NetworkHost:
     async def has_open_flows(self, addresses: Collection[str]) -> bool:
         return await asyncio.to_thread(lambda: any(map(conntrack.count_open, addresses)))
 
-    async def list_connections(self, address: str) -> list[int]:
-        return await asyncio.to_thread(conntrack.list_established, address)
+    async def list_connections(self, addresses: Collection[str]) -> list[int]:
+        return await asyncio.to_thread(conntrack.list_established, addresses)
 
     # Listeners
 

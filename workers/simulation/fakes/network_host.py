@@ -142,7 +142,7 @@ class SimulatedNetworkHost(NetworkHost):
     async def has_open_flows(self, addresses: Collection[str]) -> bool:
         return False
 
-    async def list_connections(self, address: str) -> list[int]:
+    async def list_connections(self, addresses: Collection[str]) -> list[int]:
         return []
 
     async def free_expired_flows(self) -> None:

@@ -158,11 +158,11 @@ def count_open(address: str) -> int:
         return sum(not entry.is_closed for entry in _list_entries(connection, address))
 
 
-def list_established(address: str) -> list[int]:
-    """Return the published port of each open TCP connection that was forwarded to an address."""
+def list_established(addresses: Iterable[str]) -> list[int]:
+    """Return the port that the client has used for each open TCP connection to these addresses."""
     with _connect() as connection:
-        entries = _list_entries(connection, address)
-        return [item.original_port for item in entries if item.is_established and item.is_dnat]
+        entries = (item for address in addresses for item in _list_entries(connection, address))
+        return [item.original_port for item in entries if item.is_established]
 
 
 def _is_stale(entry: Entry, backends: Iterable[Backend]) -> bool:

@@ -140,17 +140,18 @@ async def wait_drained(address: str, pid: int, host: NetworkHost, clock: Clock) 
 
 
 async def wait_requests(
-    task: api.Task, address: str, routing: Routing, host: NetworkHost, clock: Clock, *, since: float
+    task: api.Task, routing: Routing, host: NetworkHost, clock: Clock, *, since: float
 ) -> str:
-    """Wait until the forwarded connections of a withdrawn task close, and describe any others.
+    """Wait until the TCP connections to a withdrawn task close, and describe any others.
 
     A connection of the proxy is one request. Any other may be idle, which only the program knows.
     """
     seconds = domains.request_seconds(task)
     if not seconds or conditions.stop_reason(task.status) not in _PLANNED:
         return ""
+    addresses = endpoints.addresses(task.networks).values()
     with contextlib.suppress(OSError):  # The task must stop even if conntrack cannot be read.
-        while ports := await host.list_connections(address):
+        while ports := await host.list_connections(addresses):
             requests = ports.count(domains.published_port(task))
             if not routing.view.value.service_tasks(task.service_id):
                 if not requests:

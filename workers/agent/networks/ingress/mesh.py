@@ -198,14 +198,12 @@ class RoutingMesh(TrafficRouter):
             return ""  # it would not serve the remaining clients, and its replacement is waiting
         began = self._clock.monotonic()
         await wait_dns_expired(task, self._routing, self._answers, self._host, self._clock)
-        if not address:
-            return ""
-        with contextlib.suppress(TimeoutError):
-            async with time_limit(_DRAIN_TIMEOUT):
-                await wait_drained(address, task.status.container.pid, self._host, self._clock)
-        return await wait_requests(
-            task, address, self._routing, self._host, self._clock, since=began
-        )
+        if address:
+            pid = task.status.container.pid
+            with contextlib.suppress(TimeoutError):
+                async with time_limit(_DRAIN_TIMEOUT):
+                    await wait_drained(address, pid, self._host, self._clock)
+        return await wait_requests(task, self._routing, self._host, self._clock, since=began)
 
     async def _watch_view(self) -> None:
         async for _ in self._view:
