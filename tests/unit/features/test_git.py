@@ -4,6 +4,7 @@ import os
 import pwd
 import shutil
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 
@@ -70,6 +71,11 @@ def test_changes_anywhere_in_the_checkout_count(top, file):
     (top.parent / "current").symlink_to(top / "app")
     expected = head(top, is_dirty=file in ("app/run", "new"))
     assert [*map(read_commit, (top, top / "app", top.parent / "current"))] == [expected] * 3
+
+
+def test_commands_run_without_the_fork_handlers_that_crash_git():
+    script = "import os, swarmd.ctl.daily.deploy; print(os.environ['GRPC_ENABLE_FORK_SUPPORT'])"
+    assert subprocess.check_output([sys.executable, "-c", script], env={}) == b"0\n"
 
 
 def test_directory_without_a_commit(top):
