@@ -38,11 +38,15 @@ async def require_inactive(
         if await _is_active(control, service)
         and not (settings.grants and await limited.is_privileged(control, desired.name, service))
     ]
-    if names:
-        raise FailedPreconditionError(
-            f"the files no longer define {', '.join(names)}, which would keep running: add --prune"
-            f" for a removal, or first run `swarmd stop {' '.join(names)}`"
-        )
+    if not names:
+        return
+    # A stopped service keeps its ports and its data, which a renamed one would need.
+    may_be_renamed = desired.services.keys() - existing.keys()
+    stop = "" if may_be_renamed else f", or first run `swarmd stop {' '.join(names)}`"
+    raise FailedPreconditionError(
+        f"the files no longer define {', '.join(names)}, which would keep running: add --prune"
+        f" for a removal{stop}"
+    )
 
 
 async def _is_active(control: Control, service: api.Service) -> bool:

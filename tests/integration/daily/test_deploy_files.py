@@ -307,6 +307,13 @@ def test_deleted_service_must_be_stopped_or_pruned(node, shell, settings):
     assert "shop_old" not in node.ctl("service", "ls").stdout
 
 
+def test_rename_is_not_told_to_stop_the_old_service(shell):
+    shell.run("deploy")
+    (shell.directory / "compose.yml").write_text(COMPOSE.replace("web:", "site:"))
+    output = " ".join(shell.run("deploy", 1).split())
+    assert output.endswith("shop_web, which would keep running: add --prune for a removal")
+
+
 @pytest.mark.parametrize(
     "settings",
     [
