@@ -3,9 +3,10 @@
 import asyncio
 import os
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from swarmd import api
+from swarmd.api import services
 from swarmd.cli.doctor.findings import Finding, ok, skipped, warning
 from swarmd.cli.node_report import NodeReport
 from swarmd.config import NodeConfig
@@ -13,7 +14,8 @@ from swarmd.ctl.client.connection import connect, reporting_call_errors
 from swarmd.ctl.client.resolve import list_labelled
 from swarmd.ctl.settings import Settings
 from swarmd.rules import labels, supervisor_programs
-from swarmd.rules.settings import spec_defaults
+from swarmd.rules.lifecycle import dependencies
+from swarmd.rules.settings import options, spec_defaults
 from swarmd.rules.settings.spec_defaults import TIME_ZONE, USER, Source
 from swarmd.state.state_dir import StateDir
 from swarmd.system import time_zone
@@ -27,13 +29,13 @@ def check_stacks(config: NodeConfig) -> Iterator[Finding]:
         yield skipped("this needs a running manager")
         return
     with reporting_call_errors():
-        services = asyncio.run(_list_services(config))
+        members = asyncio.run(_list_services(config))
     zone = time_zone.read()
     server = {
         USER.name: "" if config.state_dir.stat().st_uid else "NAME",
         TIME_ZONE.name: "" if zone == "UTC" else zone,
     }
-    findings = list(describe((service.spec for service in services), server))
+    findings = list(describe([service.spec for service in members], server))
     yield from findings or [ok("no stack keeps an unsafe default")]
 
 
@@ -42,13 +44,16 @@ async def _list_services(config: NodeConfig) -> list[api.Service]:
         return await list_labelled(control, "service", {labels.STACK: ""})
 
 
-def describe(specs: Iterable[api.ServiceSpec], server: Mapping[str, str]) -> Iterator[Finding]:
+def describe(specs: Sequence[api.ServiceSpec], server: Mapping[str, str]) -> Iterator[Finding]:
     """Yield a warning for each stack and setting. An empty value in `server` needs no change."""
     lacking = defaultdict(list)
+    awaited = dependencies.awaited(api.Service(spec=spec) for spec in specs)
     for spec in specs:
         is_program = supervisor_programs.identify(spec.annotations) is not None
         if is_program or is_endpoint(spec.task.container.env) or spec_defaults.kept_by([spec]):
             continue
+        if _is_one_time_job(spec, awaited):
+            continue  # A change would run it again.
         stack = spec.annotations.labels[labels.STACK]
         for row in spec_defaults.find_unset(spec, Source.DEPLOY):
             if row.risk and (value := row.value or server[row.setting.name]):
@@ -58,3 +63,9 @@ def describe(specs: Iterable[api.ServiceSpec], server: Mapping[str, str]) -> Ite
                 lacking[stack, row.risk, line].append(name)
     for (stack, risk, line), names in sorted(lacking.items()):
         yield warning(f"{stack}: {risk}", f"add `{line}` to {', '.join(sorted(names))}, and deploy")
+
+
+def _is_one_time_job(spec: api.ServiceSpec, awaited: Collection[str]) -> bool:
+    values = options.of_service(spec)
+    repeats = values.schedule or values.run_at_boot or spec.annotations.name in awaited
+    return services.is_job(api.Service(spec=spec)) and not repeats

@@ -156,6 +156,7 @@ def test_doctor_prints_lines_that_fix_an_older_stack():
     ]
     assert fixes("user: alice, " + JOB % ", isolate: true, schedule_timezone: Asia/Tokyo") == []
     assert fixes(JOB % "", SERVER) == []
+    assert fixes("deploy: {mode: replicated-job}") == []  # A change would run it again.
 
 
 @pytest.mark.parametrize(
