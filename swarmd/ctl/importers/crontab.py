@@ -5,6 +5,10 @@ Every line other than a comment is a variable, an entry or an error.
 
 import re
 import shlex
+import zlib
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from itertools import filterfalse
 from typing import Any, Final, NamedTuple
 
 from swarmd.ctl.importers.directives import Directive, Notice, Section
@@ -18,9 +22,16 @@ from swarmd.rules.settings.options import OPTIONS
 
 _ASSIGNMENT: Final = re.compile(r"""(["']?)([^\s="']+)\1\s*=\s*(.*)""")
 _TIME_FIELDS: Final = 5
+_MAX_PREFIX_LENGTH: Final = 24
 _REBOOT: Final = "@reboot"
 _COMMON_USERS: Final = re.compile("root|www-data|nobody|ubuntu|debian|ec2-user|vagrant|pi")
-_SETUP_COMMAND: Final = re.compile(r"cd|test|\[+|command|export|\.|source|sleep|fi|done|\d+")
+_SETUP_COMMAND: Final = re.compile(r"cd|test|\[+|command|export|\.|source|sleep|fi|done")
+_NOT_THE_PROGRAM: Final = re.compile(
+    r"\w+=.*|-.*|\d+[smhd]?|.*\.lock"  # variables, and the arguments of these:
+    r"|(.*/)?(env|flock|ionice|nice|nohup|timeout|bash|sh|node|perl|ruby|(php|python)[\d.]*)"
+)
+_BACKGROUND: Final = re.compile(r"(?<![&<>|])&(?![&>])|\bsetsid\b|\bscreen\b.* -\w*d|\btmux\b")
+_TMUX_SESSION: Final = re.compile(r"\btmux new")
 _SHELL_KEYWORD: Final = re.compile(r"^\s*(?:if|then|else|while|do|exec|!)\s")
 _DEFAULT_ENVIRONMENT: Final = {
     # cron's own directories come first. Some distributions add the others.
@@ -45,6 +56,14 @@ _NO_OVERLAP: Final = (
     "runs of a job do not overlap as they do under cron: the next run waits until the previous"
     f" run and its background processes have exited (see {labels.CRON_OVERLAP})"
 )
+_STARTS_DAEMON: Final = (
+    "while a background process of this entry lives, the job does not run again: to keep a program"
+    " running, replace the entry with `swarmd start NAME -- COMMAND`"
+)
+_SHARES_TMUX: Final = (
+    "a user's tmux sessions share one process, which would stop with the first entry: replace this"
+    " one with `swarmd start NAME -- COMMAND`"
+)
 
 
 class _Entry(NamedTuple):
@@ -56,6 +75,8 @@ class _Entry(NamedTuple):
 def convert(source: Source, zone: str, owner: Owner | None) -> Draft:
     """Convert the crontab of `owner`, or a system crontab (with a user column) if it is None."""
     draft, variables = Draft([source.name], []), Section()
+    entries: dict[Location, _Entry] = {}
+    jobs = []
     for location, line in source.lines():
         text = line.strip()
         if not text or text.startswith("#"):
@@ -71,12 +92,37 @@ def convert(source: Source, zone: str, owner: Owner | None) -> Draft:
             draft.notices.append(Notice(location, _RUNS_AT_DEPLOYMENT))
         else:
             draft.notices.append(Notice(Location(source.name), _NO_OVERLAP))
-        name = service_name(_program_name(entry.command), (job.name for job in draft.services))
-        draft.services.append(Service(name, _job(entry, variables, zone)))
+            if _BACKGROUND.search(entry.command):
+                draft.notices.append(Notice(location, _STARTS_DAEMON))
+        entries[location] = entry
+        jobs.append(_job(entry, variables, zone))
+    _check_tmux(entries)
+    draft.services += map(Service, _choose_names(list(entries.values())), jobs)
     draft.notices += variables.notices({"*": "no job follows it"})
     if draft.services and owner:
         draft.notices += owner.notices(source.name)
     return draft
+
+
+def _check_tmux(entries: Mapping[Location, _Entry]) -> None:
+    users = set()
+    for location, entry in entries.items():
+        if _TMUX_SESSION.search(entry.command):
+            if entry.user in users:
+                raise ConversionError(_SHARES_TMUX, location)
+            users.add(entry.user)
+
+
+def _choose_names(entries: Sequence[_Entry]) -> list[str]:
+    """Name each entry. After an edit of the crontab, a name must not pass to another command."""
+    programs = [service_name(_program_name(entry.command), ()) for entry in entries]
+    counts, names = Counter(map(str.lower, programs)), list[str]()
+    for program, entry in zip(programs, entries, strict=True):
+        checksum = zlib.crc32(f"{entry.user} {entry.command}".encode()) & 0xFFFF
+        is_shared = counts[program.lower()] > 1
+        name = f"{program[:_MAX_PREFIX_LENGTH]}-{checksum:04x}" if is_shared else program
+        names.append(service_name(name, names))
+    return names
 
 
 def _unquote(text: str) -> str:
@@ -162,10 +208,10 @@ def _script(command: str) -> str:
 
 
 def _program_name(command: str) -> str:
-    """Return the name of the first program that is more than preparation."""
-    for part in re.split(r"[;|&({})]", command):
-        words = _SHELL_KEYWORD.sub("", part).split()
-        program = next((word for word in words if not re.match(r"\w+=", word)), "")
+    """Return the name of the first program or script that is more than preparation."""
+    for part in re.split(r"[;|&({})]", re.sub(r"\d?[<>]+&?\s*\S+", "", command)):
+        words = (word.strip("\"'") for word in _SHELL_KEYWORD.sub("", part).split())
+        program = next(filterfalse(_NOT_THE_PROGRAM.fullmatch, words), "")
         if program and not _SETUP_COMMAND.fullmatch(program):
-            return re.sub(r"\.(sh|py|pl|rb|php)$", "", program.strip("\"'").rpartition("/")[2])
+            return re.sub(r"\.(sh|py|pl|rb|php|js)$", "", program.rpartition("/")[2])
     return "job"

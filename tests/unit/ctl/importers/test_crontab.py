@@ -1,5 +1,6 @@
 """Conversion of crontabs, and the options that all converters share."""
 
+import itertools
 import os
 import pwd
 import re
@@ -57,9 +58,43 @@ def test_command_follows_cron_rules(convert, command, output):
 
 
 def test_jobs_are_named_after_their_first_program(convert):
-    commands = ["cd /x && php a", "[ -x b ] && b", "if [ -x c ]; then /bin/c; fi", "A=1 d.sh", "D"]
-    result = convert("".join(f"@daily {command}\n" for command in commands))
-    assert set(result.services()) == {"php", "b", "c", "d", "D-2"}
+    names = {
+        "cd /x && php a": "a",
+        "[ -x b ] && b": "b",
+        "if [ -x c ]; then /bin/c; fi": "c",
+        "A=1 d.sh >/dev/null 2>&1": "d",
+        "nice -n 19 /usr/bin/python3.11 -u /srv/e.py": "e",
+        "flock -xn /tmp/x.lock -c 'f.sh now'": "f",
+        "timeout 5m bash > /tmp/log": "job",
+    }
+    result = convert("".join(f"@daily {command}\n" for command in names))
+    assert set(result.services()) == set(names.values())
+
+
+def test_edit_gives_no_name_to_another_command(convert):
+    commands, owners = ["curl a", "curl b", "CURL c", "x" * 99 + " 1", "x" * 99 + " 2"], {}
+    for size in (1, 2, 3):
+        for chosen in itertools.combinations(reversed(commands), size):
+            services = convert("".join(f"@daily {item}\n" for item in chosen)).services()
+            for name, spec in services.items():
+                if "-" in name:
+                    script = spec.task.container.args[-1]
+                    assert owners.setdefault(name, script) == script
+    assert len(owners) == len(commands)
+
+
+@pytest.mark.parametrize(
+    ("command", "warns"),
+    [
+        ("pgrep bot || nohup bot &", True),
+        ("flock -n /a -c 'start.sh &'", True),
+        ("screen -dmS bot bot", True),
+        ("a && b >/dev/null 2>&1", False),
+        ("a &>/dev/null", False),
+    ],
+)
+def test_entry_that_may_start_a_daemon_gets_a_warning(convert, command, warns):
+    assert any("swarmd start" in text for text in convert(f"@daily {command}").warnings) == warns
 
 
 def test_piped_crontab_runs_as_current_user(convert, monkeypatch):
@@ -131,6 +166,7 @@ def test_only_cron_tz_changes_the_schedule(convert, variable, zone):
         ("0 3 * * * root backup", [], "<stdin>:1: root is a user, not a program: use --system"),
         ("@daily /bin/x y", ["--system"], "<stdin>:1: /bin/x is not a user"),
         ("@daily x y", ["--system", "--run-as=bob"], "--run-as does not apply"),
+        ("@reboot tmux new -d a\n@reboot tmux new-session -d b", [], "<stdin>:2: .*tmux sessions"),
         ("@daily x", ["--timezone=Mars"], "--timezone"),
         ("@daily x", ["--node=a", "--no-pin"], "cannot be combined"),
     ],
