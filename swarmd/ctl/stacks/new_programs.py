@@ -1,5 +1,6 @@
 """What `deploy` checks and prints for the services that it adds to a stack."""
 
+import asyncio
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
@@ -45,6 +46,8 @@ async def check(
     node_id = await _find_local_node(control) if added else ""
     list_nodes = partial(list_all, control, "node")
     for text in await new_volumes.check(added, list_nodes, SystemClock(), node_id):
+        warn(text)
+    for text in await asyncio.to_thread(new_volumes.describe_anonymous, stack.name, containers):
         warn(text)
     if await list_named(control, "service", [stack.name]):
         warn(

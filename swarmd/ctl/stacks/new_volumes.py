@@ -2,7 +2,7 @@
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from typing import Any, Final
 
 from swarmd import api
@@ -13,6 +13,7 @@ from swarmd.errors import FailedPreconditionError
 from swarmd.features import docker_objects
 from swarmd.rules import labels, volumes
 from swarmd.rules.display import words
+from swarmd.rules.runtime import anonymous_volumes
 
 _REPORT_SECONDS: Final = 25.0  # An agent lists its volumes every 20 seconds.
 
@@ -55,6 +56,24 @@ async def check(
         ),
         *(text for spec in specs for text in _describe_risks(spec)),
     ]
+
+
+def describe_anonymous(stack: str, added: Collection[str]) -> list[str]:
+    """Name the anonymous volumes that these services have under Docker Compose. Blocks."""
+
+    def find(client: Any) -> set[str]:
+        selector = {"label": f"com.docker.compose.project={stack}"}
+        return {
+            f"{name} starts with an empty {mount['Destination']}, because Docker Compose keeps"
+            f" that in the anonymous volume {mount['Name']}. To keep its data, mount that volume"
+            " as an external one"
+            for container in client.containers(all=True, filters=selector)
+            if (name := f"{stack}_{container['Labels'].get('com.docker.compose.service')}") in added
+            for mount in container["Mounts"]
+            if anonymous_volumes.is_generated(mount.get("Name", ""))
+        }
+
+    return sorted(local_engine.query(find)) if added else []
 
 
 async def require_on(

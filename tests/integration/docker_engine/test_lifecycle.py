@@ -8,6 +8,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
+from swarmd.ctl.stacks import new_volumes
 from tests.support.objects import builders
 from tests.support.objects.log_lines import single_lines
 from tests.support.servers.docker_engine import (
@@ -91,6 +92,22 @@ async def test_task_is_rejected_while_compose_runs_its_service_on_its_data(engin
         finally:
             client.remove_container(other, force=True)
     await engine.run_task("true", service="db", mounts=mounts)
+
+
+async def test_deployment_names_the_anonymous_volumes_of_compose(engine, monkeypatch, tmp_path):
+    monkeypatch.setenv("DOCKER_HOST", engine.daemon.address)
+    labels = {"com.docker.compose.project": "blog", "com.docker.compose.service": "cache"}
+    with contextlib.closing(engine.daemon.client()) as client:
+        config = client.create_host_config(binds=["blog_named:/named", f"{tmp_path}:/bound"])
+        other = client.create_container(
+            IMAGE, ["true"], labels=labels, volumes=["/data"], host_config=config
+        )
+        try:
+            (warning,) = new_volumes.describe_anonymous("blog", ["blog_cache"])
+            assert warning.startswith("blog_cache starts with an empty /data")
+            assert new_volumes.describe_anonymous("blog", ["blog_web"]) == []
+        finally:
+            client.remove_container(other, v=True)
 
 
 async def test_overlay_driver_is_not_advertised(engine: DockerEngine) -> None:
