@@ -230,6 +230,13 @@ def report_secrets(
             _warn(deployment, secret_rotation.describe(tx, service, restored[name]))
 
 
+def report_variables(tx: WriteTx, deployment: Deployment, before: Iterable[api.Service]) -> None:
+    """Add a warning for each password outside a secret that a rollback has changed."""
+    for old in before:
+        if service := tx.services.get(old.id):
+            _warn(deployment, secret_rotation.describe_variables(old, service))
+
+
 def mark_attempt(tx: WriteTx, stack: str, *, failed: bool) -> None:
     """Record whether the last attempt to deploy a stack failed, which a rollback must know."""
     history = stack_history.read(tx, stack)

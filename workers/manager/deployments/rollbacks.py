@@ -116,6 +116,7 @@ class Rollback:
         restored = (item.spec for item in self._services())
         DataChanges(tx, restored, before, deployment.origin, is_pruned=True).report(deployment)
         outcomes.report_secrets(tx, deployment, originals)
+        outcomes.report_variables(tx, deployment, before)
 
     def _end_canaries(self) -> bool:
         """Give each canary the release of the other replicas, and return whether there was one."""

@@ -47,6 +47,16 @@ async def compare(plane, rotation, data):
     return response.superseded, response.retired
 
 
+async def test_rollback_names_the_passwords_in_variables(plane):
+    for version in (1, 2):
+        spec = member("web", version)
+        variables = "DB=postgres://app:N@db/app API_KEY=N SAME_KEY=1 SITE=https://a.example:80/N@"
+        spec.task.container.env.extend(variables.replace("N", str(version)).split())
+        await plane.run(spec)
+    rollback = await plane.run(action=Deployment.ROLLBACK)
+    assert [text.split(",")[0].split()[-1] for text in rollback.warnings] == ["API_KEY", "DB"]
+
+
 @pytest.mark.parametrize("is_removed", [False, True])
 @pytest.mark.parametrize("command", ["stack", "stack --to", "service", "service --to"])
 async def test_rollback_restores_the_release_with_the_current_secret(

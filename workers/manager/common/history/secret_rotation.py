@@ -6,6 +6,7 @@ undone, because it may be the cause of the failure.
 
 import hashlib
 import hmac
+import re
 from collections.abc import Iterable, Mapping
 from typing import Final
 
@@ -18,6 +19,7 @@ from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.common.history import recording, service_history, stack_history, verdict
 
 _MAX_RETIRED: Final = 200
+_PASSWORD: Final = re.compile(r"(?i)\w*(pass|secret|token|key)\w*=|\w+=[\w+]+://[^/@:]*:[^/@]*@")
 _SALT_BYTES: Final = 16
 Secrets = Mapping[str, api.Secret]
 
@@ -80,6 +82,17 @@ def describe(tx: ReadTx, service: api.Service, restored: Revision | None) -> lis
         f" {old.secret_name}: change its value with `swarmctl secret update`"
         for old, new in zip(original, references, strict=False)
         if old.secret_id != new.secret_id
+    ]
+
+
+def describe_variables(old: api.Service, service: api.Service) -> list[str]:
+    """Name the ordinary variables with a password that a rollback has changed."""
+    before, after = (set(item.spec.task.container.env) for item in (old, service))
+    names = {entry.partition("=")[0] for entry in before - after if _PASSWORD.match(entry)}
+    return [
+        f"the rollback restores an earlier {name}, whose password may no longer work: to keep the"
+        " current value in a rollback, move it to a secret"
+        for name in sorted(names & {entry.partition("=")[0] for entry in after})
     ]
 
 
