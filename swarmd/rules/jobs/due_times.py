@@ -12,6 +12,7 @@ from swarmd.errors import InvalidArgumentError
 from swarmd.rules.jobs import runs, schedules
 from swarmd.rules.jobs.runs import Run
 from swarmd.rules.jobs.schedules import Missed, Overlap, Schedule
+from swarmd.rules.settings import options
 
 LATE_SECONDS: Final = 60.0
 """A run that is overdue by more than this was missed. A leader change takes less time."""
@@ -19,7 +20,9 @@ LATE_SECONDS: Final = 60.0
 CLOCK_JUMP_SECONDS: Final = 3 * 3600.0
 """As in cron, a larger step back is a correction, and the new time applies immediately."""
 
-_BUSY: Final = "the previous run was still active"
+_LONG_RUN_SECONDS: Final = 2 * 3600.0
+_MAX_RUN_SECONDS: Final = 24 * 3600.0
+BUSY: Final = "the previous run was still active"
 _DOWN: Final = "swarmd was not running, or could not record a run"
 
 
@@ -55,7 +58,7 @@ def find_not_run(service: api.Service, schedule: Schedule, now: float) -> Iterat
         if schedule.overlap is Overlap.QUEUE:
             return
         if schedule.overlap is Overlap.SKIP:
-            yield _not_run(Run.SKIPPED, due, last.ended_at, _BUSY)
+            yield _not_run(Run.SKIPPED, due, last.ended_at, BUSY)
             due = schedule.next_after(last.ended_at)
     if due is not None and due < now - LATE_SECONDS and schedule.missed is Missed.SKIP:
         yield _not_run(Run.MISSED, due, now - LATE_SECONDS, _DOWN)
@@ -82,13 +85,16 @@ def begin(service: api.Service, schedule: Schedule, due: float, now: float, revi
     if following is None or following > now:
         return
     if previous and previous.outcome != Run.REPLACED and following <= previous.ended_at:
-        runs.add_not_run(service, _not_run(Run.SKIPPED, following, now, _BUSY))
+        runs.add_not_run(service, _not_run(Run.SKIPPED, following, now, BUSY))
     else:
         runs.add_not_run(service, _not_run(Run.MISSED, following, now, _DOWN))
 
 
 def overdue_at(service: api.Service) -> float | None:
-    """Return when two due times in a row will have found an unfinished run."""
+    """Return when an unfinished run will count as hung.
+
+    A frequent job may miss one due time. A monthly one must not hang for two months.
+    """
     run = runs.active(service) if runs.has_schedule(service) else None
     schedule = read_schedule(service) if run else None
     if run is None or schedule is None or schedule.paused:
@@ -96,7 +102,13 @@ def overdue_at(service: api.Service) -> float | None:
     if keeps_being_replaced(service):
         return run.started_at
     first = schedule.next_after(_processed_until(service))
-    return None if first is None else schedule.next_after(first)
+    second = None if first is None else schedule.next_after(first)
+    limits = [] if second is None else [second]
+    if first is not None:
+        limits.append(max(first, run.started_at + _LONG_RUN_SECONDS))
+    if not options.of_service(service.spec).schedule_timeout:
+        limits.append(run.started_at + _MAX_RUN_SECONDS)
+    return min(limits, default=None)
 
 
 def keeps_being_replaced(service: api.Service) -> bool:

@@ -213,11 +213,16 @@ def _is_overdue(summary: Summary) -> bool:
 def _describe_overdue(summary: Summary) -> str:
     if due_times.keeps_being_replaced(summary.service):
         return "its last two runs were replaced before they ended: fix them, or run it less often"
-    text = f"scheduled runs are missed because run {services.job_iteration(summary.service)}"
+    text = f"scheduled runs are blocked because run {services.job_iteration(summary.service)}"
     if summary.not_working:
         return f"{text} cannot start: {_describe_worst(summary)}"
-    has_limit = options.of_service(summary.service.spec).schedule_timeout
-    return f"{text} has not ended{'' if has_limit else '; set --schedule-timeout to limit a run'}"
+    text, values = f"{text} has not ended", options.of_service(summary.service.spec)
+    if values.schedule_timeout:
+        return text
+    if values.wait_for_children:
+        text += "; if it has started a daemon, run that as its own program, or else"
+        return f"{text} set --schedule-timeout"
+    return f"{text}; set --schedule-timeout to limit a run"
 
 
 def _is_updating(summary: Summary) -> bool:
@@ -311,7 +316,8 @@ RULES: Final[tuple[Rule, ...]] = (
         State.STOPPED,
     ),
     Rule(
-        "Its run has kept two scheduled runs from starting, or two runs in a row were replaced",
+        "Its run has blocked two due times, or one after two hours, or has taken a day without a"
+        " timeout; or two runs in a row were replaced",
         _is_overdue,
         State.OVERDUE,
         _describe_overdue,

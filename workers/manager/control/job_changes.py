@@ -98,8 +98,9 @@ def _timing(service: api.Service) -> list[object]:
 def _describe_timing(old: api.Service) -> str:
     if stopping.is_stopped(old.spec) or runs.is_disabled(old.spec):
         return "the job was stopped"
-    is_paused = options.of_service(old.spec).schedule_paused
-    return "the schedule was paused" if is_paused else "the schedule was changed"
+    if options.of_service(old.spec).schedule_paused:
+        return "the schedule was paused"
+    return due_times.BUSY if runs.active(old) else "the schedule was changed"
 
 
 def after_update(

@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import tasks, times
-from swarmd.rules.jobs import runs
+from swarmd.rules.jobs import due_times, runs
 from swarmd.rules.replicas.summary import Summary
 from tests.support.objects import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
@@ -213,6 +213,24 @@ async def test_runs_that_are_always_replaced_are_overdue_until_one_ends():
             assert expected == state()
         await cluster.report(cluster.running(backup)[0], State.COMPLETE)
         assert "scheduled" == state()
+
+
+@pytest.mark.parametrize(
+    ("schedule", "limit", "hours"),
+    [
+        ("14 2-23/4 * * *", "", 4),
+        ("14 22 * * *", "", 24),
+        ("14 22 14 * *", "", 24),
+        ("14 22 * * 2", "9999h", 7 * 24),
+    ],
+)
+async def test_hung_run_is_overdue_before_its_second_due_time(schedule, limit, hours):
+    async with Cluster() as cluster:
+        await begin(cluster, builders.node(id="a"), backup := job(schedule, timeout=limit))
+        await cluster.advance(MINUTE)
+        service = cluster.get(backup)
+        started_at = runs.active(service).started_at
+        assert due_times.overdue_at(service) - started_at == pytest.approx(hours * 3600, abs=MINUTE)
 
 
 async def test_timeout_stops_and_fails_run():

@@ -13,6 +13,7 @@ from swarmd.rules.lifecycle import dependencies, stopping
 from swarmd.rules.replicas import sources
 from swarmd.rules.replicas.slots import Facts
 from swarmd.rules.replicas.summary import Summary
+from swarmd.rules.settings.options import OPTIONS
 from swarmd.rules.supervisor_programs import LABEL, Identity
 from tests.support.objects import builders, job_runs
 from workers.manager.common.history import migrations, stack_history
@@ -117,8 +118,8 @@ def unscheduled():
     return service
 
 
-def scheduled(began_ago, outcome=None, earlier=()):
-    service = job(options={labels.CRON: "@every 1h"})
+def scheduled(began_ago, outcome=None, earlier=(), options=()):
+    service = job(options={labels.CRON: "@every 1h", **dict(options)})
     for result in (*earlier, outcome):
         job_runs.begin(service, NOW - began_ago)
         if result is not None:
@@ -345,13 +346,19 @@ CASES = {
     "run hangs": Case(
         scheduled(7200),
         [up(7200)],
-        "overdue: scheduled runs are missed because run 1 has not ended",
+        "overdue: scheduled runs are blocked because run 1 has not ended",
+        "converged",
+    ),
+    "run may have started a daemon": Case(
+        scheduled(7200, options={OPTIONS["wait_for_children"].label: "true"}),
+        [up(7200)],
+        "overdue: scheduled runs are blocked because run 1 has not ended; if it has started",
         "converged",
     ),
     "run waits": Case(
         scheduled(7200),
         [Run(S.PENDING, err="pinned to b", node="")],
-        "overdue: scheduled runs are missed because run 1 cannot start: pinned to b",
+        "overdue: scheduled runs are blocked because run 1 cannot start: pinned to b",
         "converged",
     ),
     "one run was replaced": well(scheduled(9, earlier=[runs.Run.REPLACED]), [up(9)]),
