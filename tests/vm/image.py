@@ -16,8 +16,10 @@ from pathlib import Path
 
 from tests.support.debian import bootstrap
 from tests.support.paths import ROOT
+from tests.support.versions.releases import LAST_RELEASE
 from tests.vm.architectures import Architecture
 
+_LOCK = "deploy/locked.txt"
 _BINFMT = Path("/proc/sys/fs/binfmt_misc")
 _INSTALLED = "systemd-sysv,udev,dbus,libpam-systemd,kmod,procps,tiny-initramfs,busybox,redis-tools"
 _AVAILABLE = (
@@ -56,8 +58,9 @@ _FILES = {
 
 def build(cache: Path, architecture: Architecture) -> Path:
     """Return a directory with disk.img, vmlinuz and initrd.img, building it if necessary."""
-    requirements = ROOT / "deploy/locked.txt"
-    digest = hashlib.sha256(Path(__file__).read_bytes() + requirements.read_bytes())
+    previous = ["git", "-C", ROOT, "show", f"{LAST_RELEASE}:{_LOCK}"]
+    locks = ((ROOT / _LOCK).read_bytes(), subprocess.check_output(previous))
+    digest = hashlib.sha256(b"".join((Path(__file__).read_bytes(), *locks)))
     image = cache / f"{architecture.debian_name}-{digest.hexdigest()[:12]}"
     if (image / "disk.img").exists():
         return image
@@ -67,7 +70,9 @@ def build(cache: Path, architecture: Architecture) -> Path:
     with _emulating(architecture.machine):
         _install_system(tree, architecture.debian_name)
     download = [sys.executable, "-m", "pip", "download", "--quiet", "--only-binary=:all:"]
-    _run(*download, "--no-deps", "-r", requirements, "-d", tree / "srv/wheels")
+    for lock in locks:
+        (image / "locked.txt").write_bytes(lock)
+        _run(*download, "--no-deps", "-r", image / "locked.txt", "-d", tree / "srv/wheels")
     shutil.move(tree / "initrd", image / "initrd.img")
     shutil.copy(tree / "vmlinuz", image / "vmlinuz")
     _run("mke2fs", "-q", "-t", "ext4", "-d", tree, image / "disk.new", "4G")
