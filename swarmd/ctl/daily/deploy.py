@@ -19,6 +19,7 @@ from swarmd.ctl.completion import complete_files
 from swarmd.ctl.compose import other_formats, variables
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.daily import optional_files, stack_names
+from swarmd.ctl.output.render import warn_wrapped
 from swarmd.ctl.release_links import describe_stale_shell, leads_to
 from swarmd.ctl.rollout.options import Options, deployment_options
 from swarmd.ctl.settings import current_settings
@@ -149,11 +150,16 @@ class _Project:
                 if stack == name or (not name and await self._is_from(stack, sources)):
                     await attempts.reject(self.control, stack)
             raise
-        optional_files.warn_about_settings(
+        for text in optional_files.list_ignored(
             sources, name, has_files=not self.finds_override, has_name=bool(self.name)
-        )
+        ):
+            if name not in stacks:
+                raise FailedPreconditionError(text)
+            warn_wrapped(text)
         if name not in stacks and STDIN not in sources.paths:
-            stack_names.warn_about_copies(name, sources.project, await self._directories(stacks))
+            own = _service_names(sources)
+            alike = {stack for stack in stacks if await self._has_any(stack, own)}
+            stack_names.warn_about_copies(name, sources.project, await self._directories(alike))
         if not (self.name or _declared_name(sources)):
             sources = replace(sources, is_release=stack_names.is_links_name(name, sources.project))
         for path in chooser.recalled:
@@ -187,6 +193,9 @@ class _Project:
 
     async def _directories(self, stacks: set[str]) -> dict[str, str]:
         return {stack: (await self._history(stack)).directory for stack in stacks}
+
+    async def _has_any(self, stack: str, services: set[str]) -> bool:
+        return bool(services & stack_names.list_members(stack, await self._history(stack)))
 
     async def _is_from(self, stack: str, sources: Sources) -> bool:
         return leads_to((await self._history(stack)).directory, sources.directory)

@@ -8,7 +8,7 @@ import contextlib
 import os
 import shlex
 import signal
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -33,16 +33,16 @@ def with_all(sources: Sources, *, finds_override: bool) -> Sources:
     return replace(sources, paths=(*sources.paths, *override), env_paths=env_paths)
 
 
-def warn_about_settings(sources: Sources, stack: str, *, has_files: bool, has_name: bool) -> None:
+def list_ignored(sources: Sources, stack: str, *, has_files: bool, has_name: bool) -> Iterator[str]:
     """Name the variables with which Compose would select other files or another name."""
     with contextlib.suppress(SwarmError):
         variables = with_all(sources, finds_override=False).context().environment
         if not has_files and variables.get("COMPOSE_FILE"):
-            warn_wrapped("COMPOSE_FILE is ignored: name those files in the command")
-        if not has_name and (variables.get("COMPOSE_PROJECT_NAME") or stack) != stack:
-            warn_wrapped(
-                f"COMPOSE_PROJECT_NAME is ignored, and the stack is {stack}: use --name"
-                " to keep the names of the project's volumes"
+            yield "COMPOSE_FILE is ignored: name those files in the command"
+        if not has_name and (name := variables.get("COMPOSE_PROJECT_NAME") or stack) != stack:
+            yield (
+                f"COMPOSE_PROJECT_NAME is ignored, so the stack {stack} lacks the volumes of"
+                f" {name}: add `name: {name}` to the Compose file, or pass --name"
             )
 
 

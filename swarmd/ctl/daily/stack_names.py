@@ -65,8 +65,7 @@ def refuse_second_copy(
     history: ListStackRevisionsResponse,
 ) -> None:
     """Refuse a new stack if another runs its services from here, or has moved here."""
-    own, last = {f"{stack}_{service}" for service in services}, history.directory
-    members = set(history.revisions[-1].members if history.revisions else ())
+    own, members, last = set(services), list_members(stack, history), history.directory
     if not own & members:
         return
     if any(leads_to(text, directory) for text in (last, *history.earlier_directories)):
@@ -79,6 +78,12 @@ def refuse_second_copy(
         f"stack {stack} already runs these services, from {source}, so nothing was changed: add"
         f" `--name {stack}` to update it, or `--name {name}` to run both"
     )
+
+
+def list_members(stack: str, history: ListStackRevisionsResponse) -> set[str]:
+    """Return the stack's services as its files name them."""
+    names = history.revisions[-1].members if history.revisions else ()
+    return {name.removeprefix(f"{stack}_") for name in names}
 
 
 def _is_gone(directory: str) -> bool:

@@ -141,10 +141,20 @@ def test_terminal_asks_before_it_drops_the_file_of_a_script(node, shell):
     assert variable(node, "KEY") == "hunter22"
 
 
-def test_settings_of_compose_get_a_warning(shell):
+def test_settings_of_compose_are_refused_until_the_stack_exists(shell):
     (shell.directory / ".env").write_text("COMPOSE_FILE=prod.yml\nCOMPOSE_PROJECT_NAME=prod\n")
+    assert "COMPOSE_FILE" in shell.run("deploy", 1)
+    assert "add `name: prod`" in " ".join(shell.run("deploy compose.yml", 1).split())
+    shell.run("deploy --name shop compose.yml")
     output = shell.run("deploy --dry-run")
     assert re.findall(r"(\w+) is ignored", output) == ["COMPOSE_FILE", "COMPOSE_PROJECT_NAME"]
+
+
+def test_other_services_from_the_same_directory_are_no_copy(shell):
+    shell.run("deploy")
+    (shell.directory / "cron.yml").write_text(COMPOSE.replace("web:", "backup:"))
+    assert "also runs" not in shell.run("deploy --dry-run --name cron cron.yml")
+    assert "also runs" in shell.run("deploy --dry-run --name staging")
 
 
 def test_stack_remembers_each_answer(node, shell):
