@@ -62,13 +62,23 @@ async def test_restart_of_a_crashing_program_has_to_outlast_its_crashes(plane, u
     assert state == plane.get(restart).state
 
 
-async def test_schedule_whose_runs_have_only_failed_is_not_restored(plane):
+async def test_failed_run_does_not_make_a_rollback_skip_its_release(plane):
     plane.broken.update({("report", 2), ("report", 3)})
     for version in (1, 2, 3):
         await plane.run(migration(1), report(version))
         await plane.wait(65)
     history = await plane.history("report")
-    assert 1 == history.rollback.number
+    assert 2 == history.rollback.number
+
+
+async def test_failed_deployment_keeps_the_release_of_a_job_whose_run_has_failed(plane):
+    plane.broken.update({("report", 2), ("web", 2)})
+    for version in (1, 2):
+        await plane.run(migration(1), member("web", 1), report(version))
+        await plane.wait(65)
+    before = plane.service("report").spec.task
+    await plane.run(migration(1), member("web", 2), report(2), rollback_on_failure=True)
+    assert before == plane.service("report").spec.task
 
 
 @pytest.mark.parametrize("is_new", [False, True])

@@ -33,6 +33,8 @@ def is_bad(
 
     The proof that it has worked outlasts any later outage, unless it has only crashed since.
     """
+    if runs.is_scheduled(service):
+        return False  # A run can fail for outside reasons, long after its deployment has succeeded.
     current, record = service_history.read(tx, service)[-1], tx.records.get(service.id)
     # Some revision of the service has worked, and no rollback is returning to it.
     is_on_trial = bool(record and record.working_revision) and not services.rolling_back(service)
@@ -43,9 +45,6 @@ def is_bad(
     new = [task for task in own if not releases.is_outdated(task, service)]
     if is_failing(tx, service, now):
         return True
-    if runs.is_scheduled(service):
-        has_completed = any(map(tasks.has_completed, new))
-        return is_change and bool(new) and runs.has_failed(service) and not has_completed
     if _has_failed_trial(tx, service, current, new, now):
         return True
     if successor is None or services.is_job(service):
