@@ -29,6 +29,7 @@ BUILD_LABEL: Final = "swarmd.build"
 """Marks a container whose task has recorded a local build."""
 _IMAGE_ID: Final = re.compile(r"(sha256:)?[0-9a-f]{64}")
 _DRIVERS: Final = {"host": "host", "null": "none", "bridge": "bridge"}
+_DEFAULT_INTERVAL_SECONDS: Final = 30
 _NANO: Final = 1_000_000_000
 _MIN_RESERVATION_BYTES: Final = 6 << 20  # Docker Engine rejects smaller values.
 
@@ -265,6 +266,19 @@ def _health_check(check: api.HealthConfig) -> dict[str, Any]:
     if check.start_interval.ByteSize():
         options["StartInterval"] = _nanoseconds(times.seconds(check.start_interval))
     return options
+
+
+def check_early(body: dict[str, Any], image: Mapping[str, Any]) -> None:
+    """Check a starting container every second, because it gets no traffic until a check passes.
+
+    Without a start period, the engine waits a whole interval before the first check.
+    """
+    own = {key: value for key, value in body.get("Healthcheck", {}).items() if value}
+    check = ((image.get("Config") or {}).get("Healthcheck") or {}) | own
+    if check.get("Test", ["NONE"]) != ["NONE"] and not check.get("StartPeriod"):
+        period = check.get("Interval") or _DEFAULT_INTERVAL_SECONDS * _NANO
+        interval = check.get("StartInterval") or _NANO
+        body["Healthcheck"] = own | {"StartPeriod": period, "StartInterval": interval}
 
 
 def _nanoseconds(seconds: float) -> int:

@@ -432,6 +432,9 @@ class DockerController:
 
     async def _create_from(self, config: dict[str, Any]) -> None:
         await self._context.volumes.add_to(config, self._task)
+        if self._context.features().api_version >= requirements.START_INTERVAL_VERSION:
+            image = await self._engine.call(lambda client: client.inspect_image(config["Image"]))  # type: ignore[no-untyped-call]
+            container.check_early(config, image)
         try:
             response = await self._call_mounting(
                 lambda client: client.create_container_from_config(config, self._name)  # type: ignore[no-untyped-call]

@@ -16,6 +16,7 @@ from workers.agent.executors.errors import RejectedError
 
 _Version = tuple[int, ...]
 _Predicate = Callable[[api.ContainerSpec], Any]
+START_INTERVAL_VERSION: Final = (1, 44)
 _OOM_SCORES: Final = range(-1000, 1001)
 
 _MIN_API_VERSIONS: Final[tuple[tuple[_Version, str, _Predicate], ...]] = (
@@ -25,7 +26,11 @@ _MIN_API_VERSIONS: Final[tuple[tuple[_Version, str, _Predicate], ...]] = (
         "mounts.bind_options.createmountpoint",
         lambda c: _uses_bind_option(c, "createmountpoint"),
     ),
-    ((1, 44), "healthcheck.start_interval", lambda c: c.healthcheck.start_interval.ByteSize()),
+    (
+        START_INTERVAL_VERSION,
+        "healthcheck.start_interval",
+        lambda c: c.healthcheck.start_interval.ByteSize(),
+    ),
     (
         (1, 44),
         "mounts.bind_options.readonlynonrecursive",

@@ -22,6 +22,28 @@ def config(spec: Any = None, task: Any = None, **fields: Any) -> dict[str, Any]:
     return container.config(built, built.spec.container, "me")
 
 
+SECOND = 10**9
+CHECK = {"Test": ["CMD", "true"]}
+
+
+@pytest.mark.parametrize(
+    ("own", "inherited", "expected"),
+    [
+        (None, CHECK, (30, 1)),
+        (None, CHECK | {"Interval": 60 * SECOND}, (60, 1)),
+        ({"test": ["CMD", "true"], "interval": {"seconds": 10}}, None, (10, 1)),
+        ({"interval": {"seconds": 10}}, CHECK | {"StartPeriod": 99 * SECOND}, (0, 0)),
+        ({"test": ["NONE"]}, CHECK, (0, 0)),
+        (None, None, (0, 0)),
+    ],
+)
+def test_first_health_check_does_not_wait_for_the_interval(own, inherited, expected):
+    body = config(healthcheck=own)
+    container.check_early(body, {"Config": {"Healthcheck": inherited}})
+    check = body.get("Healthcheck", {})
+    assert expected == tuple(check.get(key, 0) / SECOND for key in ("StartPeriod", "StartInterval"))
+
+
 def host_config(**fields: Any) -> dict[str, Any]:
     return config(**fields)["HostConfig"]
 
