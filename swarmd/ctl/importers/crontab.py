@@ -25,12 +25,13 @@ _TIME_FIELDS: Final = 5
 _MAX_PREFIX_LENGTH: Final = 24
 _REBOOT: Final = "@reboot"
 _COMMON_USERS: Final = re.compile("root|www-data|nobody|ubuntu|debian|ec2-user|vagrant|pi")
-_SETUP_COMMAND: Final = re.compile(r"cd|test|\[+|command|export|\.|source|sleep|fi|done")
+_SETUP_COMMAND: Final = re.compile(r"cd|test|\[+|command|export|\.|source|sleep|rand|fi|done")
 _NOT_THE_PROGRAM: Final = re.compile(
     r"\w+=.*|-.*|\d+[smhd]?|.*\.lock"  # variables, and the arguments of these:
     r"|(.*/)?(env|flock|ionice|nice|nohup|timeout|bash|sh|node|perl|ruby|(php|python)[\d.]*)"
 )
 _BACKGROUND: Final = re.compile(r"(?<![&<>|])&(?![&>])|\bsetsid\b|\bscreen\b.* -\w*d|\btmux\b")
+_DOCKER: Final = re.compile(r"\bdocker(?: exec|[ -]compose)\b")
 _TMUX_SESSION: Final = re.compile(r"\btmux new")
 _SHELL_KEYWORD: Final = re.compile(r"^\s*(?:if|then|else|while|do|exec|!)\s")
 _DEFAULT_ENVIRONMENT: Final = {
@@ -59,6 +60,10 @@ _NO_OVERLAP: Final = (
 _STARTS_DAEMON: Final = (
     "while a background process of this entry lives, the job does not run again: to keep a program"
     " running, replace the entry with `swarmd start NAME -- COMMAND`"
+)
+_USES_DOCKER: Final = (
+    "this entry stops working if you move its containers to swarmd, because they get other names:"
+    " use `swarmd exec` for those"
 )
 _SHARES_TMUX: Final = (
     "a user's tmux sessions share one process, which would stop with the first entry: replace this"
@@ -94,6 +99,8 @@ def convert(source: Source, zone: str, owner: Owner | None) -> Draft:
             draft.notices.append(Notice(Location(source.name), _NO_OVERLAP))
             if _BACKGROUND.search(entry.command):
                 draft.notices.append(Notice(location, _STARTS_DAEMON))
+        if _DOCKER.search(entry.command):
+            draft.notices.append(Notice(location, _USES_DOCKER))
         entries[location] = entry
         jobs.append(_job(entry, variables, zone))
     _check_tmux(entries)

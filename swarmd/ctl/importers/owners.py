@@ -16,6 +16,7 @@ from swarmd.ctl.importers.sources import Location
 from swarmd.rules.runtime.host_tasks import DEFAULT_PATH
 
 ROOT: Final = ("root", "0")
+CRONTABS: Final = Path("/var/spool/cron/crontabs")
 
 
 class Owner(NamedTuple):
@@ -46,6 +47,15 @@ def resolve(run_as: str, path: Path | None) -> Owner:
     if os.getuid() == 0 and (name := os.environ.get("SUDO_USER")):
         return Owner(name, "the user who ran sudo")
     return Owner(user_name(os.getuid()), "the current user")
+
+
+def find_crontab(text: str) -> str:
+    """Return the user whose crontab this is, as after `crontab -u USER -l`, or "" if unknown."""
+    with contextlib.suppress(OSError, ValueError):
+        files = CRONTABS.iterdir()
+        (name,) = (path.name for path in files if path.read_text(errors="replace").endswith(text))
+        return name
+    return ""
 
 
 def basic_variables(user: str, environment: Mapping[str, str]) -> dict[str, str]:

@@ -8,7 +8,6 @@ from swarmd import api
 from swarmd.api import tasks, times
 from swarmd.api.protos.deployments_pb2 import Deployment
 from swarmd.api.protos.revisions_pb2 import Revision, RevisionNote, StackRevision
-from swarmd.rules.jobs import runs
 from swarmd.rules.releases import deployments, payload_versions
 from swarmd.store import WriteTx, by
 from workers.manager.common.history import (
