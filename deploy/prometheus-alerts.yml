@@ -2,6 +2,9 @@
 # `rule_files`. The rules expect one scrape job named "swarmd" that includes every node.
 #
 # Every manager reports the whole cluster, so `max without (instance)` removes the duplicates.
+# If swarmd also sends its own alerts to Alertmanager, delete the rules that would report the same
+# problem twice: SwarmdNodesDown, SwarmdNodeReportsProblem, SwarmdReschedulingIsPaused and
+# SwarmdServiceRestarting.
 groups:
   - name: swarmd
     rules:

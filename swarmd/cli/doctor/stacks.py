@@ -15,6 +15,7 @@ from swarmd.ctl.client.resolve import list_labelled
 from swarmd.ctl.settings import Settings
 from swarmd.rules import labels, supervisor_programs
 from swarmd.rules.lifecycle import dependencies
+from swarmd.rules.runtime import replica_data
 from swarmd.rules.settings import options, spec_defaults
 from swarmd.rules.settings.spec_defaults import TIME_ZONE, USER, Source
 from swarmd.state.state_dir import StateDir
@@ -60,9 +61,19 @@ def describe(specs: Sequence[api.ServiceSpec], server: Mapping[str, str]) -> Ite
                 line = f"{row.setting.name}: {value}"
                 line = line if row.setting is USER else f"x-swarmd: {{{line}}}"
                 name = spec.annotations.name.removeprefix(f"{stack}_")
-                lacking[stack, row.risk, line].append(name)
-    for (stack, risk, line), names in sorted(lacking.items()):
-        yield warning(f"{stack}: {risk}", f"add `{line}` to {', '.join(sorted(names))}, and deploy")
+                lacking[stack, row.risk, line, _first_step(row, spec)].append(name)
+    for (stack, risk, line, first), names in sorted(lacking.items()):
+        fix = f"{first}add `{line}` to {', '.join(sorted(names))}, and deploy"
+        yield warning(f"{stack}: {risk}", fix)
+
+
+def _first_step(row: spec_defaults.Default, spec: api.ServiceSpec) -> str:
+    """Return what has to precede the setting, so that the service keeps working."""
+    if row.setting is USER and replica_data.directories_of(spec):
+        return "while these programs are stopped, give their data to the user with chown, "
+    if row.setting.name == "isolate":
+        return "publish the ports that other machines or stacks need, "
+    return ""
 
 
 def _is_one_time_job(spec: api.ServiceSpec, awaited: Collection[str]) -> bool:

@@ -165,7 +165,7 @@ TABLE: Final = (
     Default(
         _option("isolate"),
         "true",
-        "`true`, so that other machines reach only the published ports",
+        "`true`, so that other machines and stacks reach only the published ports",
         _is_on_host_network,
         Source.FILES,
         reason="Containers, and processes outside a stack's default network, always are.",

@@ -149,13 +149,15 @@ def test_doctor_prints_lines_that_fix_an_older_stack():
     def fixes(keys, server=None):
         return [item.fix for item in describe([spec(f"{HOST}, {keys}", server=server)], SERVER)]
 
+    publish = "publish the ports that other machines or stacks need"
     assert sorted(fixes(JOB % "")) == [
         "add `user: alice` to web, and deploy",
-        "add `x-swarmd: {isolate: true}` to web, and deploy",
         "add `x-swarmd: {schedule_timezone: Asia/Tokyo}` to web, and deploy",
+        f"{publish}, add `x-swarmd: {{isolate: true}}` to web, and deploy",
     ]
     assert fixes("user: alice, " + JOB % ", isolate: true, schedule_timezone: Asia/Tokyo") == []
     assert fixes(JOB % "", SERVER) == []
+    assert ["chown" in fix for fix in fixes("x-swarmd: {data_name: a, isolate: true}")] == [True]
     assert fixes("deploy: {mode: replicated-job}") == []  # A change would run it again.
 
 
