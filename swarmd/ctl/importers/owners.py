@@ -52,8 +52,9 @@ def resolve(run_as: str, path: Path | None) -> Owner:
 def find_crontab(text: str) -> str:
     """Return the user whose crontab this is, as after `crontab -u USER -l`, or "" if unknown."""
     with contextlib.suppress(OSError, ValueError):
-        files = CRONTABS.iterdir()
-        (name,) = (path.name for path in files if path.read_text(errors="replace").endswith(text))
+        texts = {path.name: path.read_text(errors="replace") for path in CRONTABS.iterdir()}
+        # The stored file begins with comments that `crontab -l` omits.
+        (name,) = (name for name in texts if f"\n{texts[name]}".endswith(f"\n{text}"))
         return name
     return ""
 

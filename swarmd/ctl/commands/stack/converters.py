@@ -191,5 +191,7 @@ def from_crontab(file: str, system: bool | None, run_as: str, timezone: str) -> 
             run_as = run_as or path.name
     if system and run_as:
         raise click.UsageError("--run-as does not apply to a system crontab, which names its users")
-    owner = None if system else owners.resolve(run_as or owners.find_crontab(source.text), path)
+    if path is None:
+        run_as = run_as or owners.find_crontab(source.text)
+    owner = None if system else owners.resolve(run_as, path)
     return crontab.convert(source, _timezone(timezone), owner)
