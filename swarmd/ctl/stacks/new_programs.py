@@ -47,8 +47,9 @@ async def check(
     list_nodes = partial(list_all, control, "node")
     for text in await new_volumes.check(added, list_nodes, SystemClock(), node_id):
         warn(text)
-    for text in await asyncio.to_thread(new_volumes.describe_anonymous, stack.name, containers):
-        warn(text)
+    if node_id:  # A remote client's engine has other containers.
+        for text in await asyncio.to_thread(new_volumes.describe_anonymous, stack.name, containers):
+            warn(text)
     if await list_named(control, "service", [stack.name]):
         warn(
             f"a separate program is also named {stack.name}, and keeps running. If the"

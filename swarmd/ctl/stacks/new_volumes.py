@@ -73,7 +73,7 @@ def describe_anonymous(stack: str, added: Collection[str]) -> list[str]:
             if anonymous_volumes.is_generated(mount.get("Name", ""))
         }
 
-    return sorted(local_engine.query(find)) if added else []
+    return sorted(local_engine.query(find))
 
 
 async def require_on(

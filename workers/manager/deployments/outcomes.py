@@ -72,8 +72,7 @@ def confirm(tx: WriteTx, stack: str, note: RevisionNote, now: float, seen: Colle
             return
         if service.id in seen:
             continue
-        is_bad = verdict.is_bad(tx, service, now)
-        if is_bad or not statuses.has_converged(tx, service, now):
+        if verdict.is_bad(tx, service, now) or not statuses.has_converged(tx, service, now):
             return
     _record_success(tx, stack, note)
 

@@ -182,6 +182,8 @@ def from_crontab(file: str, system: bool | None, run_as: str, timezone: str) -> 
     if file == "-":
         path = None
         source = sources.decode("<stdin>", sys.stdin.buffer.read(sources.MAX_FILE_BYTES + 1))
+        if not (system or run_as):
+            run_as = owners.find_crontab(source.text)
     else:
         path = Path(file).absolute()
         source = sources.read(Path(file))
@@ -191,7 +193,5 @@ def from_crontab(file: str, system: bool | None, run_as: str, timezone: str) -> 
             run_as = run_as or path.name
     if system and run_as:
         raise click.UsageError("--run-as does not apply to a system crontab, which names its users")
-    if path is None:
-        run_as = run_as or owners.find_crontab(source.text)
     owner = None if system else owners.resolve(run_as, path)
     return crontab.convert(source, _timezone(timezone), owner)
