@@ -9,6 +9,7 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from swarmd.ctl.stacks import new_volumes
+from swarmd.rules.scheduling.node_problems import ProblemKind
 from tests.support.objects import builders
 from tests.support.objects.log_lines import single_lines
 from tests.support.servers.docker_engine import (
@@ -92,6 +93,26 @@ async def test_task_is_rejected_while_compose_runs_its_service_on_its_data(engin
         finally:
             client.remove_container(other, force=True)
     await engine.run_task("true", service="db", mounts=mounts)
+
+
+@pytest.mark.parametrize(("service", "is_copy"), [("db", True), ("backup", False)])
+async def test_later_copy_under_compose_is_a_problem(engine, service, is_copy):
+    async def find_problem():
+        await engine.executor.describe(api.NodeDescription())
+        return engine.executor._problems.current.get(ProblemKind.STATE, "")
+
+    mounts = [{"type": "VOLUME", "source": "wiki_data", "target": "/data"}]
+    await engine.start_task("sleep", "600", service="db", mounts=mounts)
+    labels = {"com.docker.compose.service": service, "com.docker.compose.oneoff": "False"}
+    with contextlib.closing(engine.daemon.client()) as client:
+        config = client.create_host_config(binds=["wiki_data:/data"], network_mode="none")
+        other = client.create_container(IMAGE, ["sleep", "600"], labels=labels, host_config=config)
+        client.start(other)
+        try:
+            assert (await find_problem()).startswith("db runs twice") == is_copy
+        finally:
+            client.remove_container(other, force=True)
+    assert await find_problem() == ""
 
 
 async def test_deployment_names_the_anonymous_volumes_of_compose(engine, monkeypatch, tmp_path):

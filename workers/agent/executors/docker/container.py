@@ -25,6 +25,7 @@ from workers.agent.executors.errors import RejectedError
 OWNER_LABEL: Final = engine_bridges.OWNER_LABEL
 TASK_LABEL: Final = "com.docker.swarm.task"
 TASK_ID_LABEL: Final = "com.docker.swarm.task.id"
+SERVICE_NAME_LABEL: Final = "com.docker.swarm.service.name"
 BUILD_LABEL: Final = "swarmd.build"
 """Marks a container whose task has recorded a local build."""
 _IMAGE_ID: Final = re.compile(r"(sha256:)?[0-9a-f]{64}")
@@ -111,7 +112,7 @@ def labels(task: api.Task, spec: api.ContainerSpec, owner: str) -> dict[str, str
         "com.docker.swarm.task.name": name(task),
         "com.docker.swarm.node.id": task.node_id,
         "com.docker.swarm.service.id": task.service_id,
-        "com.docker.swarm.service.name": task.service_annotations.name,
+        SERVICE_NAME_LABEL: task.service_annotations.name,
         OWNER_LABEL: owner,
     }
     return {**spec.labels, **task.annotations.labels, **system_labels}

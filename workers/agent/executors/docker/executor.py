@@ -26,7 +26,13 @@ from workers.agent.artifacts.managers import Managers
 from workers.agent.common.problems import Problems
 from workers.agent.common.reclaimer import Reclaimer, Shortage
 from workers.agent.executors import Dependencies
-from workers.agent.executors.docker import container, description, ownership, requirements
+from workers.agent.executors.docker import (
+    compose_guard,
+    container,
+    description,
+    ownership,
+    requirements,
+)
 from workers.agent.executors.docker.attachment import AttachmentController
 from workers.agent.executors.docker.cluster_socket import ClusterSockets, find_engine_api
 from workers.agent.executors.docker.controller import ControllerContext, DockerController
@@ -140,6 +146,7 @@ class DockerExecutor:
             raise TemporaryError(describe_invalid_response(error)) from error
         else:
             await asyncio.to_thread(self._description_cache.save, addition)
+            await self._report_compose_copies()
         description.describe(description_, addition)
 
     async def configure(self, node: api.Node) -> None:
@@ -263,6 +270,15 @@ class DockerExecutor:
             log.debug("cannot list the engine's volumes", extra=fields(reason=error))
             return cached or api.NodeDescription()
         return docker_objects.describe_volumes(listing)
+
+    async def _report_compose_copies(self) -> None:
+        try:
+            async with time_limit(_DESCRIBE_SECONDS / 2):
+                copies = await compose_guard.describe_copies(self._engine, self._owner)
+        except (ExecutorError, TimeoutError, *PARSE_ERRORS) as error:
+            log.debug("cannot list the containers of Docker Compose", extra=fields(reason=error))
+        else:
+            self._problems.set(ProblemKind.STATE, copies, source=f"Compose on {self.address}")
 
     async def _managed_plugins(self) -> list[dict[str, Any]]:
         try:
