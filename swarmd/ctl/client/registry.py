@@ -135,7 +135,10 @@ class _RegistryClient:
         response = self._send("HEAD", f"manifests/{tag}")
         digest = response.headers.get("Docker-Content-Digest", "")
         if not _DIGEST.fullmatch(digest):
-            digest = f"sha256:{hashlib.sha256(self._read_body(f'manifests/{tag}')).hexdigest()}"
+            manifest = self._read_body(f"manifests/{tag}")
+            if b'"schemaVersion"' not in manifest:  # Some sites answer every path.
+                raise RegistryError("is not a registry")
+            digest = f"sha256:{hashlib.sha256(manifest).hexdigest()}"
         return (
             ResolvedImage(digest)
             if digest == known_digest

@@ -4,6 +4,7 @@ The node has no Docker Engine, so these tests check only the service specs.
 """
 
 import base64
+import functools
 import http.server
 import json
 import subprocess
@@ -136,4 +137,17 @@ def test_unreachable_registry_leaves_image_unpinned(node: RealNode):
     image = f"127.0.0.1:{free_port()}/mine"
     result = ctl(node, "service", "create", "--detach", "--name", "mine", image)
     assert f"{image} is not pinned, so its tag is resolved again at each start" in result.stderr
+    assert image == service_image(node, "mine")
+
+
+def test_site_that_answers_every_path_is_not_a_registry(node: RealNode, tmp_path):
+    (tmp_path / "v2/mine/manifests").mkdir(parents=True)
+    (tmp_path / "v2/mine/manifests/latest").write_text("<h1>Welcome</h1>")
+    handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=tmp_path)
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as site:
+        threading.Thread(target=site.serve_forever, daemon=True).start()
+        image = f"127.0.0.1:{site.server_port}/mine"
+        result = ctl(node, "service", "create", "--detach", "--name", "mine", image)
+        site.shutdown()
+    assert f"is not a registry: {image} is not pinned" in result.stderr
     assert image == service_image(node, "mine")
