@@ -29,6 +29,7 @@ from workers.agent.executors.errors import (
     ExitError,
     GoneError,
     RejectedError,
+    TemporaryError,
 )
 
 pytestmark = pytest.mark.timeout(90)
@@ -129,6 +130,20 @@ async def test_deployment_names_the_anonymous_volumes_of_compose(engine, monkeyp
             assert new_volumes.describe_anonymous("blog", ["blog_web"]) == []
         finally:
             client.remove_container(other, v=True)
+
+
+async def test_name_that_a_slow_request_has_reserved_is_no_failure(engine, monkeypatch):
+    async def is_invisible():
+        return False
+
+    controller = await engine.prepare_task("true")
+    with monkeypatch.context() as patch:
+        patch.setattr(controller, "_exists", is_invisible)
+        with pytest.raises(TemporaryError, match="still creating"):
+            await controller.prepare()
+    await controller.prepare()
+    await controller.start()
+    await controller.wait()
 
 
 async def test_overlay_driver_is_not_advertised(engine: DockerEngine) -> None:

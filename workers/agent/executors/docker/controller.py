@@ -439,9 +439,9 @@ class DockerController:
             response = await self._call_mounting(
                 lambda client: client.create_container_from_config(config, self._name)  # type: ignore[no-untyped-call]
             )
-        except ConflictError:
-            if not await self._exists():
-                raise
+        except ConflictError as error:
+            if not await self._exists():  # A request that timed out has reserved the name.
+                raise TemporaryError("Docker Engine is still creating the container") from error
         else:
             for warning in response.get("Warnings") or ():
                 log.warning(
