@@ -16,8 +16,8 @@ from swarmd.ctl.stacks import deploy
 from swarmd.ctl.views.rows import natural_sort_key
 from swarmd.rules.display.words import counted
 from swarmd.rules.jobs import runs
-from swarmd.rules.lifecycle import manual_changes, reloads
-from swarmd.rules.releases import _builds, payload_versions, revisions, spec_diff
+from swarmd.rules.lifecycle import manual_changes, reloads, stopping
+from swarmd.rules.releases import _builds, revisions, spec_diff
 from swarmd.rules.runtime import secret_env
 from swarmd.rules.settings import options
 
@@ -116,7 +116,9 @@ async def list_differences(
 def _runs_again(current: api.Service, spec: api.ServiceSpec) -> bool:
     """Return whether a changed spec starts a run of a job."""
     waits = runs.is_scheduled(current) or runs.has_schedule(api.Service(spec=spec))
-    is_skipped = runs.is_skipped(current) and payload_versions.is_same_run(current.spec, spec)
+    is_skipped = runs.is_skipped(current) and stopping.started(current.spec) == stopping.started(
+        spec
+    )
     return services.is_job(current) and not (waits or is_skipped or runs.is_disabled(spec))
 
 

@@ -68,12 +68,8 @@ def update_references(spec: api.ServiceSpec, kind: str, older: Iterable[str], to
     return changed
 
 
-def is_same_run(old: api.ServiceSpec, new: api.ServiceSpec) -> bool:
-    """Return whether a change only stops or starts the service, or rotates its secrets."""
-    return unversioned(old) == unversioned(new)
-
-
 def unversioned(spec: api.ServiceSpec) -> api.ServiceSpec:
+    """Return the spec without what a stop, a start or the rotation of a secret changes."""
     result = stopping.started(spec)
     for reference in result.task.container.secrets:
         reference.secret_id = reference.secret_name = ""

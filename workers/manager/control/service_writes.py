@@ -307,7 +307,7 @@ def _finish_update(
         service.deployed_scale.held = service.deployed_scale.stopped = False
     if service.spec_version != old.meta.version:
         service.amended_version = old.meta.version.index
-    migrations.record_update(tx, old, service, note)
+    migrations.record_update(tx, old, service, note, is_deployment=is_deployment)
     record_update(tx, old, service, note)
     if services.is_job(service):
         job_changes.after_update(tx, service, old, note, is_deployment=is_deployment)

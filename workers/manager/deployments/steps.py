@@ -80,7 +80,7 @@ def apply_pending(
                     _forget_schedule(tx, service.id)
                 if member.staged and spec:
                     spec = staging.take(tx, deployment, member, spec)
-                _apply(tx, member, spec, note, rng)
+                _apply(tx, deployment, member, spec, note, rng)
             if changed := tx.services.get(member.service_id):
                 deployment.warnings.extend(job_notices.describe_runs(service, changed))
                 if member.change == Deployment.RESTART_SERVICE:
@@ -120,6 +120,7 @@ def _keeps_run(service: api.Service) -> bool:
 
 def _apply(
     tx: WriteTx,
+    deployment: Deployment,
     member: Member,
     spec: api.ServiceSpec | None,
     note: RevisionNote,
@@ -145,7 +146,7 @@ def _apply(
     elif member.change == Deployment.RESTART_SERVICE:
         changes.observe(tx, member, _restart(tx, member, service, note, rng))
     else:
-        updated = _update(tx, member, spec, note, rng)
+        updated = _update(tx, deployment, member, spec, note, rng)
         changes.observe(tx, member, updated)
         if service.HasField("deployed_scale"):
             recording.record_scale(tx, updated, service.deployed_scale.replicas, note)
@@ -175,6 +176,7 @@ def _restart(
 
 def _update(
     tx: WriteTx,
+    deployment: Deployment,
     member: Member,
     spec: api.ServiceSpec | None,
     note: RevisionNote,
@@ -191,7 +193,8 @@ def _update(
         return service
     if spec != service.spec:
         check_service_spec(spec)
-        is_deployment = member.change in (Deployment.UPDATE, Deployment.RETRY)
+        is_change = member.change in (Deployment.UPDATE, Deployment.RETRY)
+        is_deployment = is_change and deployment.action != Deployment.UPDATE_SECRET
         service = service_writes.set_spec(tx, service, spec, note, is_deployment=is_deployment)
         replicas.limit_start(tx, member, service, times.seconds(note.time), rng)
     is_start = member.change == Deployment.START_SERVICE

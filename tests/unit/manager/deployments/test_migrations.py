@@ -167,7 +167,7 @@ async def test_rollback_runs_a_migration_that_never_completed(plane):
     assert ("web", 2) not in plane.started
 
 
-async def test_skipped_job_runs_if_forced_but_not_for_a_new_secret(plane):
+async def test_skipped_job_runs_if_forced_but_not_for_a_rotation(plane):
     secret = await plane.add_secret("key")
     for version in (1, 2):
         await succeed(plane, *(with_secret(spec, secret) for spec in skipping(version)))

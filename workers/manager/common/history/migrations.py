@@ -25,7 +25,9 @@ from workers.manager.common.placement import exclusive, unfinished_updates
 _SAMPLE_SIZE: Final = 20  # bounds the work for each new replica of a large service
 
 
-def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: RevisionNote) -> None:
+def record_update(
+    tx: WriteTx, old: api.Service, new: api.Service, note: RevisionNote, *, is_deployment: bool
+) -> None:
     """Update the record in `new`. Call this before its revision is recorded."""
     if not runs_once(tx, new):
         new.ClearField("migration")
@@ -37,7 +39,9 @@ def record_update(tx: WriteTx, old: api.Service, new: api.Service, note: Revisio
     if note.cause in recording.ROLLBACKS:
         is_restored = _has_completed_before(tx, old, new)
     else:
-        is_restored = runs.is_restored(old) and payload_versions.is_same_run(old.spec, new.spec)
+        # A deployed secret may name another database, whereas a rotation runs no old migration.
+        compared = stopping.started if is_deployment else payload_versions.unversioned
+        is_restored = runs.is_restored(old) and compared(old.spec) == compared(new.spec)
     if is_restored:
         mark_restored(new, old.spec)
         new.migration.restored.skipped |= runs.is_skipped(old)
