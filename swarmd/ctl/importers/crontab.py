@@ -31,7 +31,7 @@ _NOT_THE_PROGRAM: Final = re.compile(
     r"|(.*/)?(env|flock|ionice|nice|nohup|timeout|bash|sh|node|perl|ruby|(php|python)[\d.]*)"
 )
 _BACKGROUND: Final = re.compile(r"(?<![&<>|])&(?![&>])|\bsetsid\b|\bscreen\b.* -\w*d|\btmux\b")
-_DOCKER: Final = re.compile(r"\bdocker(?: exec|[ -]compose)\b")
+_DOCKER: Final = re.compile(r"\bdocker(?: (?:exec|cp|kill|logs|restart|start|stop)|[ -]compose)\b")
 _TMUX_SESSION: Final = re.compile(r"\btmux new")
 _SHELL_KEYWORD: Final = re.compile(r"^\s*(?:if|then|else|while|do|exec|!)\s")
 _DEFAULT_ENVIRONMENT: Final = {
@@ -63,7 +63,7 @@ _STARTS_DAEMON: Final = (
 )
 _USES_DOCKER: Final = (
     "this entry stops working if you move its containers to swarmd, because they get other names:"
-    " use `swarmd exec` for those"
+    " use commands such as `sudo swarmd exec` for those"
 )
 _SHARES_TMUX: Final = (
     "a user's tmux sessions share one process, which would stop with the first entry: replace this"

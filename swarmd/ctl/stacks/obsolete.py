@@ -41,11 +41,14 @@ async def require_inactive(
     if not names:
         return
     # A stopped service keeps its ports and its data, which a renamed one would need.
-    may_be_renamed = desired.services.keys() - existing.keys()
-    stop = "" if may_be_renamed else f", or first run `swarmd stop {' '.join(names)}`"
+    alternative = ""
+    if desired.services.keys() <= existing.keys():
+        alternative = f", or first run `swarmd stop {' '.join(names)}`"
+    elif desired.services.keys().isdisjoint(existing):
+        alternative = ", or pass another --name if the files describe another stack"
     raise FailedPreconditionError(
         f"the files no longer define {', '.join(names)}, which would keep running: add --prune"
-        f" for a removal{stop}"
+        f" for a removal{alternative}"
     )
 
 

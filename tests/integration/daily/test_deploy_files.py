@@ -321,7 +321,8 @@ def test_rename_is_not_told_to_stop_the_old_service(shell):
     shell.run("deploy")
     (shell.directory / "compose.yml").write_text(COMPOSE.replace("web:", "site:"))
     output = " ".join(shell.run("deploy", 1).split())
-    assert output.endswith("shop_web, which would keep running: add --prune for a removal")
+    assert "shop_web, which would keep running: add --prune for a removal" in output
+    assert output.endswith("or pass another --name if the files describe another stack")
 
 
 @pytest.mark.parametrize(

@@ -99,8 +99,9 @@ def test_entry_that_may_start_a_daemon_gets_a_warning(convert, command, warns):
     assert any("swarmd start" in text for text in convert(f"@daily {command}").warnings) == warns
 
 
-def test_entry_that_names_a_container_gets_a_warning(convert):
-    result = convert("@daily docker exec blog-db-1 pg_dump | gzip >dump.gz")
+@pytest.mark.parametrize("command", ["exec blog-db-1 pg_dump | gzip >dump.gz", "restart blog"])
+def test_entry_that_names_a_container_gets_a_warning(convert, command):
+    result = convert(f"@daily docker {command}")
     assert any("swarmd exec" in text for text in result.warnings)
 
 
