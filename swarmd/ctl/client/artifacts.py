@@ -202,7 +202,7 @@ class _Package:
                 return
         local, pinned = await self._pack(omits=True)
         if secrets := await asyncio.to_thread(local.secrets):
-            raise SwarmError(_describe_ignored(secrets, "Git ignores and that may contain secrets"))
+            raise SwarmError(_describe_ignored(secrets, "are not in Git and may contain secrets"))
         await self._store(local, pinned)
         artifacts.set_artifact(spec, pinned, json.dumps(local.omitted) if local.omitted else "")
 

@@ -15,6 +15,8 @@ _GIT_FILE: Final = ".gitignore"
 _GIT_SECONDS: Final = 30.0
 _BUILD_OUTPUT: Final = re.compile(r"/(node_modules|vendor|site-packages|dist|build)/")
 """Directories that Git usually ignores, but that are shipped on purpose."""
+_ENV_FILES: Final = (".env", ".env.*", "!.env*.example", "!.env.sample", "!.env.dist")
+"""Files that count as ignored if Git does not track them, or if there is no `.gitignore`."""
 
 
 def find(root: Path, files: Sequence[str], own: Patterns) -> dict[str, str]:
@@ -52,8 +54,9 @@ def _decide(patterns: Patterns, path: str) -> bool | None:
 def _ask_git(root: Path) -> set[str] | None:
     """Return the ignored paths. Only Git knows the tracked files and the user's own patterns."""
     options = ("-z", "--others", "--ignored", "--exclude-standard", "--directory")
+    excludes = (f"--exclude={pattern}" for pattern in _ENV_FILES)
     try:
-        output = git.run(root, time.monotonic() + _GIT_SECONDS, "ls-files", *options)
+        output = git.run(root, time.monotonic() + _GIT_SECONDS, "ls-files", *options, *excludes)
     except git.GitError:
         return None
     return set(os.fsdecode(output).split("\0"))
@@ -68,7 +71,7 @@ def _read_files(root: Path, files: Sequence[str], top: Path) -> Callable[[str], 
         name.removesuffix(_GIT_FILE): Patterns.read(top / name)
         for name in names
         if os.access(top / name, os.R_OK) and (top / name).is_file()
-    }
+    } or {"": Patterns(map(str.encode, _ENV_FILES))}
 
     def is_ignored(name: str) -> bool:
         path = prefix + name

@@ -234,3 +234,13 @@ def test_ignored_secrets_are_found(owner):
         assert secrets == LocalArtifact(root).secrets()
         (root / ".swarmdignore").write_text(".env*\n!*.key\n!local/\n")
         assert ["id"] == LocalArtifact(root).secrets()
+
+
+@pytest.mark.parametrize("state", ["no repository", "untracked", "tracked"])
+def test_env_files_are_found_without_an_ignore_rule(tmp_path, state):
+    secrets = [".env", ".env.bak", "web/.env.production"]
+    root = write(tmp_path / "app", *secrets, "run", "web/run", ".env.example", "vendor/a/.env")
+    if state != "no repository":
+        git(root, "init", "-q")
+        git(root, "add", "." if state == "tracked" else "run")
+    assert LocalArtifact(root).secrets() == ([] if state == "tracked" else secrets)
