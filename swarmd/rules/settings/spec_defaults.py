@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from urllib.parse import parse_qsl, urlencode
 
 from swarmd import api
-from swarmd.api import images, services
+from swarmd.api import images, services, times
 from swarmd.common.environment import UNBUFFERED
 from swarmd.rules import labels
 from swarmd.rules.lifecycle import health_checks, reloads
@@ -93,6 +93,18 @@ def _set_no_retries(spec: Spec, value: str) -> None:
         spec.task.restart.SetInParent()  # Its default condition is NONE.
 
 
+def _read_grace(spec: Spec) -> str:
+    container = spec.task.container
+    is_set = container.HasField("stop_grace_period")
+    return f"{times.seconds(container.stop_grace_period):g}" if is_set else ""
+
+
+def _set_grace(spec: Spec, seconds: str) -> None:
+    spec.task.container.ClearField("stop_grace_period")
+    if seconds:
+        spec.task.container.stop_grace_period.FromSeconds(int(seconds))
+
+
 USER: Final = Setting(
     "user",
     lambda spec: spec.task.container.user,
@@ -109,6 +121,8 @@ _RESTART: Final = Setting(
 )
 _UNBUFFERED: Final = _variable(UNBUFFERED)
 _IS_UNBUFFERED: Final = f"{UNBUFFERED}=1"
+_GRACE: Final = Setting("stop_grace_period", _read_grace, _set_grace)
+_WORKER_GRACE: Final = "30"  # Sidekiq returns its unfinished jobs to the queue after 25 seconds.
 
 
 def _is_on_host_network(spec: Spec) -> bool:
@@ -124,6 +138,12 @@ def has_calendar(spec: Spec) -> bool:
     """Return whether the service has a schedule that depends on `schedule_timezone`."""
     schedule = options.of_service(spec).schedule
     return bool(schedule) and not schedule.startswith(("@every", "TZ=", "CRON_TZ="))
+
+
+def _may_be_worker(spec: Spec) -> bool:
+    """Exclude programs that can be found hung, which a long grace period would run twice."""
+    values, is_checked = options.of_service(spec), health_checks.has_check(traits.task_of(spec))
+    return not (is_checked or values.watchdog or services.is_job(api.Service(spec=spec)))
 
 
 def _can_hand_over_port(spec: Spec) -> bool:
@@ -225,6 +245,14 @@ TABLE: Final = (
         reason="An image sets its own variables.",
     ),
     Default(
+        _GRACE,
+        _WORKER_GRACE,
+        "`30s` for a service without a health check, so that a queue worker can return its jobs",
+        _may_be_worker,
+        Source.OWN,
+        reason="Containers keep Docker's 10 seconds.",
+    ),
+    Default(
         UPDATE_ORDER,
         _START_FIRST,
         "`start-first` with a domain, if two copies can run at once",
@@ -289,12 +317,9 @@ def carry_over(spec: Spec, stored: Spec) -> None:
     if KEEP_VOLUMES.read(stored) == "true" and not KEEP_VOLUMES.read(spec):
         KEEP_VOLUMES.write(spec, "true")
     is_other_client = kept_by([stored]) and not kept_by([spec])
-    if (
-        is_other_client
-        and _UNBUFFERED.read(stored) == _IS_UNBUFFERED
-        and not _UNBUFFERED.read(spec)
-    ):
-        _UNBUFFERED.write(spec, _IS_UNBUFFERED)
+    for setting, value in ((_UNBUFFERED, _IS_UNBUFFERED), (_GRACE, _WORKER_GRACE)):
+        if is_other_client and setting.read(stored) == value and not setting.read(spec):
+            setting.write(spec, value)
     has_no_retries = _RESTART.read(stored) and not stored.task.restart.ByteSize()
     is_job = services.is_job(api.Service(spec=spec))
     if is_other_client and is_job and has_no_retries and not _RESTART.read(spec):
