@@ -50,7 +50,7 @@ class Certificate:
 
 class Handler(BaseHTTPRequestHandler):
     def respond(self):
-        body = b'{"ApiVersion": "1.41"}'
+        body = b'{"ApiVersion": "1.41", "schemaVersion": 2}'  # an engine and a registry
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
