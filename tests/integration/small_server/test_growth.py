@@ -50,6 +50,7 @@ BOUNDED = re.compile(
         | _Search.released                      # up to the size of the subnet
         | Deployment                            # up to 200
         | Deadlines                             # until they are due
+        | \w+\.\w+\.(events|_)                  # a watcher's last batch, whose size varies
     )\b""",
     re.VERBOSE,
 )
