@@ -100,7 +100,8 @@ def _broken_crm(defect: str, *moments: str) -> Operation:
 
 
 def _refused(edit: shapes.Edit, *targets: str) -> Operation:
-    fields = {"fails": True, "fails_early": True, "names": ("--prune", "swarmd stop")}
+    remedies = ("--prune",) if edit is shapes.rename else ("--prune", "swarmd stop")
+    fields = {"fails": True, "fails_early": True, "names": remedies}
     return _crm(edit, *targets, line=_DEPLOY, effect=shapes.refuse, **fields)
 
 

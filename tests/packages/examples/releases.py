@@ -239,7 +239,7 @@ def test_rename(server, shop, requests, old, new):
     shop.commit(f"sed -i s/{old}:/{new}:/ compose.yml")
     with contextlib.nullcontext() if old == "web" else requests:
         if old != "migrate":  # It is neither running nor scheduled.
-            shop.fail_to_deploy("--prune", "swarmd stop")
+            shop.fail_to_deploy("--prune")
         shop.deploy("--prune")
         shop.check()
     assert names(server) & {old, new} == {new}
