@@ -116,9 +116,8 @@ async def list_differences(
 def _runs_again(current: api.Service, spec: api.ServiceSpec) -> bool:
     """Return whether a changed spec starts a run of a job."""
     waits = runs.is_scheduled(current) or runs.has_schedule(api.Service(spec=spec))
-    is_skipped = runs.is_skipped(current) and stopping.started(current.spec) == stopping.started(
-        spec
-    )
+    only_starts = stopping.started(current.spec) == stopping.started(spec)
+    is_skipped = runs.is_skipped(current) and only_starts
     return services.is_job(current) and not (waits or is_skipped or runs.is_disabled(spec))
 
 

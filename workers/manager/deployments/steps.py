@@ -59,6 +59,7 @@ def apply_pending(
     step = min((member.step for member in pending), default=0)
     note = changes.new_note(deployment, RevisionNote.UPDATE, now)
     note.restored = deployment.restored  # The retries of a rollback adopt no other build.
+    is_rotation = deployment.action == Deployment.UPDATE_SECRET
     build_tasks.delete(tx, deployment)
     with recording.batch(tx):
         for member in changes.batch(tx, (item for item in pending if item.step == step), specs):
@@ -80,7 +81,7 @@ def apply_pending(
                     _forget_schedule(tx, service.id)
                 if member.staged and spec:
                     spec = staging.take(tx, deployment, member, spec)
-                _apply(tx, deployment, member, spec, note, rng)
+                _apply(tx, member, spec, note, rng, is_rotation=is_rotation)
             if changed := tx.services.get(member.service_id):
                 deployment.warnings.extend(job_notices.describe_runs(service, changed))
                 if member.change == Deployment.RESTART_SERVICE:
@@ -120,11 +121,12 @@ def _keeps_run(service: api.Service) -> bool:
 
 def _apply(
     tx: WriteTx,
-    deployment: Deployment,
     member: Member,
     spec: api.ServiceSpec | None,
     note: RevisionNote,
     rng: Random,
+    *,
+    is_rotation: bool,
 ) -> None:
     member.pending, service = False, tx.services.get(member.service_id)
     if service and member.change == Deployment.RESTART_SERVICE:
@@ -146,7 +148,7 @@ def _apply(
     elif member.change == Deployment.RESTART_SERVICE:
         changes.observe(tx, member, _restart(tx, member, service, note, rng))
     else:
-        updated = _update(tx, deployment, member, spec, note, rng)
+        updated = _update(tx, member, spec, note, rng, is_rotation=is_rotation)
         changes.observe(tx, member, updated)
         if service.HasField("deployed_scale"):
             recording.record_scale(tx, updated, service.deployed_scale.replicas, note)
@@ -176,11 +178,12 @@ def _restart(
 
 def _update(
     tx: WriteTx,
-    deployment: Deployment,
     member: Member,
     spec: api.ServiceSpec | None,
     note: RevisionNote,
     rng: Random,
+    *,
+    is_rotation: bool,
 ) -> api.Service:
     """Change the service's spec, and start the replicas that the change is meant to run."""
     service = service_writes.get_service(tx, member.service_id)
@@ -193,8 +196,7 @@ def _update(
         return service
     if spec != service.spec:
         check_service_spec(spec)
-        is_change = member.change in (Deployment.UPDATE, Deployment.RETRY)
-        is_deployment = is_change and deployment.action != Deployment.UPDATE_SECRET
+        is_deployment = member.change in (Deployment.UPDATE, Deployment.RETRY) and not is_rotation
         service = service_writes.set_spec(tx, service, spec, note, is_deployment=is_deployment)
         replicas.limit_start(tx, member, service, times.seconds(note.time), rng)
     is_start = member.change == Deployment.START_SERVICE
