@@ -49,7 +49,7 @@ def choose(
 ) -> Target:
     """Return the newest revision that has not failed, and whose restoration changes something.
 
-    A canary returns to the release of the other replicas, and a paused rollback keeps its target.
+    A canary returns to the release of the other replicas, and a failed rollback keeps its target.
     `as_restored` applies the secrets that a restoration keeps. A service `is_unreached` if the last
     attempt to change it has failed before it did.
     """
@@ -61,13 +61,11 @@ def choose(
         return Target(service.previous_spec)
     if previous and canaries.is_active(service):
         return Target(service.previous_spec, previous.number)
-    if service.update_status.state == api.UpdateStatus.ROLLBACK_PAUSED:
-        same = [item for item in history if revisions.is_same(item.spec, service.spec)]
-        if not all(item.failed for item in same[:-1]):
-            return Target(service.spec, same[-2].number, is_previous=False)
     good = [item for item in history[:-1] if not item.failed]
     restored = map(as_restored, good)
     others = [item for item in restored if not revisions.is_same(item.spec, service.spec)]
+    if unfinished := _unfinished_target(service, history, others):
+        return unfinished
     is_at_last_good = bool(good) and not (others and others[-1].number == good[-1].number)
     if is_at_last_good and history[-1].note.cause in ROLLBACKS:
         raise FailedPreconditionError(
@@ -89,6 +87,29 @@ def choose(
     target = others[-1]
     is_previous = target == previous
     return Target(service.previous_spec if is_previous else target.spec, target.number, is_previous)
+
+
+def _unfinished_target(
+    service: api.Service, history: Sequence[Revision], others: Sequence[Revision]
+) -> Target | None:
+    """Return the target of a rollback that was undone or is paused."""
+    attempt, last = history[-2:]
+    wanted = [item for item in others if revisions.is_same(item.spec, attempt.spec)]
+    if wanted and _is_undone(attempt, last):
+        return Target(wanted[-1].spec, wanted[-1].number, is_previous=False)
+    if service.update_status.state == api.UpdateStatus.ROLLBACK_PAUSED:
+        same = [item for item in history if revisions.is_same(item.spec, service.spec)]
+        if not all(item.failed for item in same[:-1]):
+            return Target(service.spec, same[-2].number, is_previous=False)
+    return None
+
+
+def _is_undone(attempt: Revision, last: Revision) -> bool:
+    """Return whether a requested rollback has failed, and the last revision is its way back."""
+    causes = attempt.note.cause, last.note.cause
+    if causes == (RevisionNote.STACK_ROLLBACK, RevisionNote.STACK_ROLLBACK):
+        return attempt.note.origin.client == last.note.origin.client != ""
+    return causes == (RevisionNote.ROLLBACK, RevisionNote.AUTOMATIC_ROLLBACK)
 
 
 def nothing_to_undo(name: str, number: object = "REVISION") -> FailedPreconditionError:

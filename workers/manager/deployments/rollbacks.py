@@ -74,7 +74,7 @@ class Rollback:
                 kept = deployments.describe_kept(history.name, history.revisions)
                 raise FailedPreconditionError(kept)
         else:
-            number = requested if failed is None else failed.checkpoint.revision
+            number = requested if failed is None else _target_after(failed, history)
             number = self._before_canaries(history, number or stack_targets.choose(tx, history))
             self._restore(history, restore.get_revision(history, number), failed)
             self._end_canaries()
@@ -151,6 +151,14 @@ class Rollback:
         note = changes.new_note(self.deployment, RevisionNote.STACK_ROLLBACK, self.now)
         note.restored = self.deployment.restored
         return note
+
+
+def _target_after(failed: Deployment, history: StackHistory) -> int:
+    """Return the checkpoint, or the first target of a rollback whose way back has failed too."""
+    is_undone = failed.action == Deployment.ROLLBACK and failed.rollback_members
+    own = (item.note for item in history.revisions if item.note.origin.client == failed.id)
+    targets = (note.restored for note in own if is_undone and note.restored)
+    return next(targets, failed.checkpoint.revision)
 
 
 def _last_failed(history: StackHistory, earlier: Sequence[Deployment]) -> Deployment | None:

@@ -65,7 +65,7 @@ async def roll_back_stack(plane):
 async def roll_back_service(plane):
     service = plane.service()
     target = (await plane.history()).rollback
-    request = RestoreServiceRequest(service_id=service.id, number=target.number or 1)
+    request = RestoreServiceRequest(service_id=service.id, number=target.number)
     await plane.api.RestoreService(request, client())
     return await plane.finish(await plane.begin_wait(Deployment.RESTORE))
 
@@ -81,6 +81,19 @@ async def test_repeating_a_failed_rollback_finishes_it(plane, first, again, fail
         assert Deployment.ROLLED_BACK == (await first(plane)).state
         assert [2, 2, 2] == plane.versions()
     plane.broken.clear()
+    result = await again(plane)
+    assert (Deployment.SUCCEEDED, [1, 1, 1]) == (result.state, plane.versions()), result.cause
+
+
+@pytest.mark.parametrize("first", [roll_back_stack, roll_back_service])
+@pytest.mark.parametrize("again", [roll_back_stack, roll_back_service])
+async def test_rollback_keeps_its_target_if_its_way_back_fails_too(plane, first, again):
+    for version in (1, 2):
+        await plane.run(web(version, rollback=ONE_BY_ONE, update=ONE_BY_ONE))
+    plane.broken |= {("web", 1), ("web", 2)}
+    assert Deployment.FAILED == (await first(plane)).state
+    plane.broken.clear()
+    await plane.wait(10)  # A rollback does not wait for replicas that already have its target.
     result = await again(plane)
     assert (Deployment.SUCCEEDED, [1, 1, 1]) == (result.state, plane.versions()), result.cause
 
