@@ -73,7 +73,7 @@ def test_sudo_runs_the_filters_of_a_checkout_as_its_owner(server):
     assert server.check("find /srv/repo ! -user deploy") == ""
     short_id = run(server, "repo", "git rev-parse --short=7 HEAD")
     assert f"Commit {short_id} Open the shop" in run(server, "repo", "sudo swarmd status repo")
-    run(server, "repo", "sudo swarmctl stack rm repo")
+    run(server, "repo", "sudo swarmctl stack rm --delete-data repo")
 
 
 def test_started_program_follows_the_link(server):
