@@ -147,7 +147,7 @@ def test_site_that_answers_every_path_is_not_a_registry(node: RealNode, tmp_path
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as site:
         threading.Thread(target=site.serve_forever, daemon=True).start()
         image = f"127.0.0.1:{site.server_port}/mine"
-        result = ctl(node, "service", "create", "--detach", "--name", "mine", image)
+        result = ctl(node, "service", "create", "--detach", "--name", "site", image)
         site.shutdown()
     assert f"is not a registry: {image} is not pinned" in result.stderr
-    assert image == service_image(node, "mine")
+    assert image == service_image(node, "site")
