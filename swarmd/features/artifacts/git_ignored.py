@@ -1,4 +1,4 @@
-"""Find the files of a local artifact that Git ignores, such as a developer's `.env`."""
+"""Find the files of a local artifact that Git ignores or lacks, such as a developer's `.env`."""
 
 import functools
 import os
@@ -15,28 +15,37 @@ _GIT_FILE: Final = ".gitignore"
 _GIT_SECONDS: Final = 30.0
 _BUILD_OUTPUT: Final = re.compile(r"/(node_modules|vendor|site-packages|dist|build)/")
 """Directories that Git usually ignores, but that are shipped on purpose."""
-_ENV_FILES: Final = (".env", ".env.*", "!.env*.example", "!.env.sample", "!.env.dist")
-"""Files that count as ignored if Git does not track them, or if there is no `.gitignore`."""
 
 
-def find(root: Path, files: Sequence[str], own: Patterns) -> dict[str, str]:
-    """Map each ignored file to its outermost ignored path. Directories end with a slash.
+def untracked(root: Path, files: Sequence[str]) -> list[str]:
+    """Return the files that are not in Git, except for build output."""
+    tracked = _ask_git(root, "--recurse-submodules") or ()
+    return [file for file in _sources(files) if file not in tracked]
+
+
+def find(root: Path, files: Sequence[str], own: Patterns) -> list[str]:
+    """Return the outermost ignored path of each ignored file. Directories end with a slash.
 
     A `!` pattern in `own` confirms that a path is meant to be shipped.
     """
-    listed, top = _ask_git(root), git.find_top(root) or root
+    # Only Git knows the tracked files and the user's own patterns.
+    listed = _ask_git(root, "--others", "--ignored", "--exclude-standard", "--directory")
+    top, sources = git.find_top(root) or root, _sources(files)
     is_ignored = _read_files(root, files, top) if listed is None else listed.__contains__
-    sources = [file for file in files if not _BUILD_OUTPUT.search(f"/{file}")]
     are_ignored = (any(map(is_ignored, _lineage(file))) for file in (*sources, *files))
     if "./" in (listed or ()) or all(are_ignored):  # The sources usually decide this at once.
         is_ignored = _read_files(root, files, root)  # a build directory inside a repository
-    found = {}
+    found = []
     for file in sources:
         paths = list(_lineage(file))
         start = next((index for index, path in enumerate(paths) if is_ignored(path)), None)
         if start is not None and all(_decide(own, path) is not False for path in paths[start:]):
-            found[file] = paths[start]
-    return found
+            found.append(paths[start])
+    return list(dict.fromkeys(found))
+
+
+def _sources(files: Sequence[str]) -> list[str]:
+    return [file for file in files if not _BUILD_OUTPUT.search(f"/{file}")]
 
 
 def _lineage(file: str) -> Iterator[str]:
@@ -51,12 +60,9 @@ def _decide(patterns: Patterns, path: str) -> bool | None:
     return patterns.ignores(path.removesuffix("/"), is_directory=path.endswith("/"))
 
 
-def _ask_git(root: Path) -> set[str] | None:
-    """Return the ignored paths. Only Git knows the tracked files and the user's own patterns."""
-    options = ("-z", "--others", "--ignored", "--exclude-standard", "--directory")
-    excludes = (f"--exclude={pattern}" for pattern in _ENV_FILES)
+def _ask_git(root: Path, *options: str) -> set[str] | None:
     try:
-        output = git.run(root, time.monotonic() + _GIT_SECONDS, "ls-files", *options, *excludes)
+        output = git.run(root, time.monotonic() + _GIT_SECONDS, "ls-files", "-z", *options)
     except git.GitError:
         return None
     return set(os.fsdecode(output).split("\0"))
@@ -71,7 +77,7 @@ def _read_files(root: Path, files: Sequence[str], top: Path) -> Callable[[str], 
         name.removesuffix(_GIT_FILE): Patterns.read(top / name)
         for name in names
         if os.access(top / name, os.R_OK) and (top / name).is_file()
-    } or {"": Patterns(map(str.encode, _ENV_FILES))}
+    }
 
     def is_ignored(name: str) -> bool:
         path = prefix + name

@@ -31,6 +31,7 @@ _KEY: Final = re.compile(
     rb"|^PuTTY-User-Key-File-|^AGE-SECRET-KEY-1",
     re.MULTILINE,
 )
+_ENV_FILE: Final = re.compile(r"(^|/)\.env(?!.*\.(example|sample|dist)$)")
 _KEY_SUFFIXES: Final = (".key", ".p12", ".pfx", ".jks", ".keystore")  # These may have no header.
 _MAX_KEY_BYTES: Final = 64 << 10
 _MARSHAL_VERSION: Final = 2  # Later ones can encode equal values differently.
@@ -103,16 +104,19 @@ class LocalArtifact:
 
     def ignored_by_git(self) -> list[str]:
         """Return the packed paths that Git ignores and that the ignore file does not confirm."""
-        return list(dict.fromkeys(self._ignored_files.values()))
+        files = self._files()
+        return git_ignored.find(self._root, files, self._patterns) if files else []
 
     def secrets(self) -> list[str]:
-        """Return the env files and private keys among those paths."""
-        return [name for name in self._ignored_files if _is_secret(self._root, name)]
+        """Return the env files and private keys that neither Git nor the ignore file has."""
+        return [
+            name
+            for name in git_ignored.untracked(self._root, self._files())
+            if _is_secret(self._root, name) and not self._patterns.names(name, is_directory=False)
+        ]
 
-    @functools.cached_property
-    def _ignored_files(self) -> dict[str, str]:
-        files = [entry.name for entry in self._entries if entry.kind != _DIRECTORY]
-        return git_ignored.find(self._root, files, self._patterns) if files else {}
+    def _files(self) -> list[str]:
+        return [entry.name for entry in self._entries if entry.kind != _DIRECTORY]
 
     def databases(self) -> list[str]:
         """Return the packed SQLite databases that the ignore file does not confirm."""
@@ -221,7 +225,7 @@ def _identify(path: Path | str) -> tuple[int, int] | None:
 
 
 def _is_secret(root: Path, name: str) -> bool:
-    if "/.env" in f"/{name}" or name.endswith(_KEY_SUFFIXES):
+    if _ENV_FILE.search(name) or name.endswith(_KEY_SUFFIXES):
         return True
     path = root / name
     is_small = path.is_file() and path.stat().st_size <= _MAX_KEY_BYTES

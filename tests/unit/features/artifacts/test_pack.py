@@ -232,15 +232,18 @@ def test_ignored_secrets_are_found(owner):
                 pytest.skip("requires root")
             subprocess.run(["chown", "-R", "games:", name], check=True)
         assert secrets == LocalArtifact(root).secrets()
-        (root / ".swarmdignore").write_text(".env*\n!*.key\n!local/\n")
-        assert ["id"] == LocalArtifact(root).secrets()
+        (root / ".swarmdignore").write_text(".env*\n!config/master.key\n!local/**\n")
+        assert ["id", "local/account.json"] == LocalArtifact(root).secrets()
 
 
 @pytest.mark.parametrize("state", ["no repository", "untracked", "tracked"])
-def test_env_files_are_found_without_an_ignore_rule(tmp_path, state):
-    secrets = [".env", ".env.bak", "web/.env.production"]
-    root = write(tmp_path / "app", *secrets, "run", "web/run", ".env.example", "vendor/a/.env")
+def test_secrets_are_found_without_an_ignore_rule(tmp_path, state):
+    secrets = [".env", ".env.bak", "deploy_id", "tls/site.key", "web/.env.production"]
+    others = ("run", "tls/site.pem", "web/run", "web/.env.local.example", "vendor/a/.env")
+    root = write(tmp_path / "app", *secrets, *others)
+    (root / "deploy_id").write_text(f"-----BEGIN OPENSSH PRIVATE KEY-----\n{'A' * 64}")
     if state != "no repository":
         git(root, "init", "-q")
         git(root, "add", "." if state == "tracked" else "run")
     assert LocalArtifact(root).secrets() == ([] if state == "tracked" else secrets)
+    assert LocalArtifact(root).ignored_by_git() == []
