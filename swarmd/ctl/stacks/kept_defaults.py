@@ -1,22 +1,13 @@
 """Find the defaults that a stack keeps, or choose those of a new one."""
 
-import contextlib
-import os
-from collections.abc import Iterable, Iterator
-from pathlib import Path
-
-from swarmd import api
 from swarmd.api.protos.access_pb2 import GetIdentityRequest
-from swarmd.api.protos.data_pb2 import ListDataRequest
 from swarmd.api.protos.programs_pb2 import GetTargetsRequest
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.stack import Stack
-from swarmd.ctl.stacks import limited
+from swarmd.ctl.stacks import data_owners, limited
 from swarmd.rpc.local_socket import invoking_user
-from swarmd.rpc.sockets import user_name
-from swarmd.rules.runtime import replica_data
-from swarmd.rules.settings import options, spec_defaults
+from swarmd.rules.settings import spec_defaults
 from swarmd.rules.settings.spec_defaults import FIRST_NODE, TIME_ZONE, USER, Kept, Source
 
 
@@ -47,10 +38,7 @@ async def adopt_data_owner(control: Control, kept: Kept | None, stack: Stack) ->
     specs = [spec for name, spec in stack.services.items() if USER in stack.defaulted[name]]
     if not kept:
         return None
-    owners = set() if control.settings.hosts else set(_find_state_owners(specs))
-    if names := {name for spec in specs for name in replica_data.directories_of(spec)}:
-        directories = (await control.data.ListData(ListDataRequest())).directories
-        owners.update(item.owner for item in directories if item.owner and item.replica in names)
+    owners = {item.owner for item in await data_owners.find(control, specs)}
     others = {name: value for name, value in kept.items() if name != USER.name}
     return others | _as_default(owners) if owners - {kept.get(USER.name) or "root"} else None
 
@@ -61,12 +49,3 @@ def _as_default(users: set[str]) -> dict[str, str]:
         return {}
     (user,) = users
     return {USER.name: "" if user == "root" else user.removeprefix("UID ")}
-
-
-def _find_state_owners(specs: Iterable[api.ServiceSpec]) -> Iterator[str]:
-    for spec in specs:
-        for name in options.of_service(spec).state_directory:
-            with contextlib.suppress(OSError):
-                path = Path("/var/lib", name)
-                if not os.access(path, os.R_OK) or any(path.iterdir()):
-                    yield user_name(path.stat().st_uid)

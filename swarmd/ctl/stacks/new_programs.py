@@ -13,7 +13,7 @@ from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import list_all, list_named, list_stack_objects
 from swarmd.ctl.command_line.warning import warn
 from swarmd.ctl.compose.stack import Stack
-from swarmd.ctl.stacks import new_volumes, unsafe_programs
+from swarmd.ctl.stacks import data_owners, new_volumes, unsafe_programs
 from swarmd.errors import FailedPreconditionError
 from swarmd.rules.display import host_defaults, words
 from swarmd.rules.lifecycle import stopping
@@ -23,8 +23,9 @@ from swarmd.rules.scheduling.engines import EngineKind
 async def check(
     control: Control, stack: Stack, project: Path, members: Sequence[api.Node], *, waits: bool
 ) -> None:
-    """Raise SwarmError if a new service is unsafe, has no engine, or its data is ambiguous."""
+    """Raise SwarmError if a service is unsafe, has no engine, or its data is ambiguous."""
     existing = await list_stack_objects(control, "service", stack.name)
+    await data_owners.check(control, stack.services.values(), existing)
     new = {
         name: spec
         for name, spec in stack.services.items()

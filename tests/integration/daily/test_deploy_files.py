@@ -1,8 +1,10 @@
 """`deploy` skips no file in silence, and explains the step from a command to a file."""
 
 import getpass
+import os
 import re
 import shutil
+import subprocess
 
 import psutil
 import pytest
@@ -220,6 +222,33 @@ def test_redis_needs_a_directory(shell, arguments, status):
     text = COMPOSE.replace("sleep 1d", f"/usr/bin/redis-server {arguments}")
     (shell.directory / "compose.yml").write_text(text)
     assert ("data_directory" in shell.run("deploy --dry-run", status)) == bool(status)
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="requires root")
+def test_user_is_checked_against_the_data_before_the_migration(node, shell):
+    node.root.chmod(0o711)
+    marker = shell.directory / "migrated"
+    (shell.directory / "compose.yml").write_text(f"""
+services:
+  migrate: {{image: host, network_mode: host, command: "sh -c 'echo $OWNER >>{marker}'"}}
+  db:
+    image: host
+    network_mode: host
+    user: $OWNER
+    working_dir: /
+    command: sh -c 'touch "$$DATA_DIRECTORY/rows"; exec sleep 1d'
+    depends_on: {{migrate: {{condition: service_completed_successfully}}}}
+    deploy: {{update_config: {{monitor: 100ms}}}}
+    x-swarmd: {{data_directory: true}}
+""")
+    shell.run("deploy", OWNER="games")
+    output = " ".join(shell.run("deploy", 1, OWNER="www-data").split())
+    assert marker.read_text() == "games\n"
+    follow(node, output, "swarmd stop")
+    subprocess.run(re.search("`sudo (.+?)`", output)[1], shell=True, check=True)
+    shell.run("deploy", OWNER="www-data")
+    shell.run("start shop_db")
+    assert "www-data" in shell.run("exec shop_db -- whoami")
 
 
 def test_command_moves_to_a_file(node, shell):
