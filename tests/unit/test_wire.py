@@ -9,6 +9,7 @@ import pytest
 from grpc_tools import protoc
 
 from swarmd.api.generate import JSON_MESSAGES, PACKAGE, ROOT, generate
+from swarmd.api.protos.control_pb2_grpc import GRPC_GENERATED_VERSION
 from tests.support.paths import ROOT as CHECKOUT
 
 CHECK = CHECKOUT / "tests/interop/swarmkit/check_wire.py"
@@ -32,6 +33,10 @@ def test_protos_match_swarmkit(descriptor_set: Path):
         check=False,
     )
     assert 0 == result.returncode, result.stdout
+
+
+def test_lowest_grpcio_can_import_the_generated_code():
+    assert f'"grpcio>={GRPC_GENERATED_VERSION},' in (CHECKOUT / "pyproject.toml").read_text()
 
 
 def test_generated_code_is_up_to_date(tmp_path: Path):
