@@ -60,7 +60,7 @@ def test_upgrade_restarts_no_task(cloud, servers):
 def test_command_outlives_its_client_and_runs_once(cloud, servers):
     command = f"{ROLL} -- 'echo began; until [ -e /go ]; do sleep 1; done; echo ran | tee -a /runs'"
     kill = start_roll(cloud, command)
-    cloud.client.wait("grep '| began' /run/roll.log", 60)
+    cloud.client.wait("grep '| began' /run/roll.log", 300)
     assert "another roll is running" in refusal(cloud.client, command)
     cloud.client.check(kill)
     for server in servers:

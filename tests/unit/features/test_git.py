@@ -131,11 +131,20 @@ def test_checkout_is_not_written(top):
 
 
 def test_hanging_filter_is_killed(top, monkeypatch):
-    monkeypatch.setattr(reader, "_COMMIT_SECONDS", 1.0)
-    add_filter(top, f"echo $$ >{top.parent}/pid; exec sleep 600")
+    file, communicate = top.parent / "pid", subprocess.Popen.communicate
+
+    def time_out_once_the_filter_runs(process, timeout):
+        assert timeout <= reader._COMMIT_SECONDS
+        if "status" in process.args:
+            wait(lambda: file.exists() and file.read_text(), "the filter")
+            timeout = 0
+        return communicate(process, timeout=timeout)
+
+    add_filter(top, f"echo $$ >{file}; exec sleep 600")
+    monkeypatch.setattr(subprocess.Popen, "communicate", time_out_once_the_filter_runs)
     with pytest.raises(GitError, match="git status timed out"):
         read_commit(top)
-    pid = int((top.parent / "pid").read_text())
+    pid = int(file.read_text())
     wait(lambda: not psutil.pid_exists(pid) or psutil.Process(pid).status() == "zombie")
 
 
