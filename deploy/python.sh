@@ -26,7 +26,7 @@ fi
 os_ids() (. "${OS_RELEASE:-/etc/os-release}" 2>/dev/null; echo " ${ID-} ${ID_LIKE-} ")
 uses_apt() { [[ $(os_ids) =~ \ (debian|ubuntu)\  ]]; }
 
-# need_packages [COMMAND PACKAGE]…: install each Debian PACKAGE whose COMMAND fails. Without root, print the install command.
+# need_packages [COMMAND PACKAGE]…: install each Debian PACKAGE whose COMMAND fails, with sudo if necessary.
 need_packages() {
   local missing=()
   while [ $# -gt 0 ]; do
@@ -35,8 +35,13 @@ need_packages() {
   done
   [ ${#missing[@]} -gt 0 ] || return 0
   uses_apt || die "install this system's equivalents of these Debian packages: ${missing[*]}"
-  [ "$(id -u)" = 0 ] || die "${missing[*]} is missing. Run: sudo apt-get install -y ${missing[*]}"
-  install_packages "${missing[@]}" || die "could not install ${missing[*]}"
+  if [ "$(id -u)" = 0 ]; then
+    install_packages "${missing[@]}" || die "could not install ${missing[*]}"
+  else
+    say "installing ${missing[*]} with sudo"
+    sudo bash -c "$(declare -f apt_install); apt_install ${missing[*]@Q}" ||
+      die "could not install ${missing[*]}. Run as root: apt-get install ${missing[*]}"
+  fi
 }
 
 # install_packages PACKAGE…: deploy/testing.sh replaces this function.

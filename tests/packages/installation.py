@@ -93,7 +93,8 @@ def test_clone(cloud, server):
 
 def test_quickstart(server):
     start, remove = GUIDE.blocks("Try swarmd")
-    server.check("apt update; apt install python3-venv")
+    assert "Run as root: apt-get install python3" in run_as_user(server, f"! {start}")
+    server.check("echo 'anna ALL=NOPASSWD: ALL' >/etc/sudoers.d/anna")
     assert not re.search("swarmctl|task|slot|node(?!1)", run_as_user(server, start))
     assert "Running" in run_as_user(server, ". ~/.local/state/*/env; swarmctl node ps")
     run_as_user(server, remove)
