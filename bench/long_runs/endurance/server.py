@@ -92,9 +92,7 @@ def _set_up_server(cloud: Cloud, name: str, address: str) -> SystemdSystem:
     server.check(_call("install_swarmd"))
     for number in range(_STACKS):
         server.check(_call("deploy", number))
-    # Both report the programs that fail on purpose. The failed deployment stops the schedules.
-    server.run("swarmctl stack deploy --detach=false -c /srv/load/background.yml background")
-    server.run("swarmd start background")
+    server.check(_call("start_background"))
     server.wait("[ -s /run/events/scheduled-runs ]")
     return server
 

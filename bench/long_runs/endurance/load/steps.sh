@@ -12,6 +12,15 @@ install_swarmd() {
   swarmd start probe --min-uptime 1s -- sh -c 'echo $$ 1<>/run/started; exec sleep infinity'
 }
 
+# The programs that fail on purpose fail the deployment, which stops or pauses the schedules.
+start_background() {
+  swarmctl stack deploy --detach=false -c /srv/load/background.yml background || true
+  swarmd start background || true
+  for job in $(swarmctl service ls --quiet --filter mode=replicated-job --filter name=background); do
+    swarmctl service update --detach --no-schedule-paused "$job"
+  done
+}
+
 # Deploy release $3 to stack $1 on port $2. The program's last command is $4, or a web server.
 deploy_release() {
   mkdir -p "/srv/$1"
