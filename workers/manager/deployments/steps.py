@@ -219,6 +219,9 @@ def _stop_or_start(tx: ReadTx, member: Member, service: api.Service) -> api.Serv
     member.remark = "is not stopped"
     if runs.is_scheduled(service) and not runs.has_schedule(service):
         member.remark = f"has no schedule: `swarmd restart {member.name}` runs it"
+    elif runs.has_schedule(service) and options.of_service(service.spec).schedule_paused:
+        command = f"swarmctl service update --no-schedule-paused {member.name}"
+        member.remark = f"has a paused schedule: `{command}` resumes it"
     if not member.is_named and _is_abandoned_migration(tx, service):
         return None
     spec = switching.to_start(service, current, is_awaited=is_awaited, is_named=member.is_named)

@@ -93,6 +93,26 @@ async def test_removed_schedule_leaves_the_job_idle(plane, ledger):
     assert ([("bill", 3)], ["request succeeded"]) == (ledger, history(plane))
 
 
+async def test_start_says_how_to_resume_a_schedule_that_a_failed_deployment_paused(plane):
+    plane.slow.add(("bill", 1))
+    web = member("web", 1)
+    web.update.monitor.seconds = 60
+    deployment = await plane.begin(job(1, "@every 5s"), web)
+    await plane.wait(10)
+    plane.broken.add(("web", 1))
+    await plane.report(plane.running(plane.service("web"))[0], State.FAILED)
+    assert Deployment.FAILED == (await plane.finish(deployment)).state
+    (start,) = (await plane.finish(await operate(plane, Deployment.START))).members
+    assert (
+        "has a paused schedule: `swarmctl service update --no-schedule-paused bill` resumes it"
+        == start.remark
+    )
+    plane.slow.clear()
+    await succeed(plane, job(1, "@every 5s"), member("web", 2))
+    (start,) = (await plane.finish(await operate(plane, Deployment.START))).members
+    assert "is not stopped" == start.remark
+
+
 async def test_job_without_its_schedule_runs_once_others_need_it(plane, ledger):
     scheduled = migration(1)
     scheduled.annotations.labels[labels.CRON] = "@daily"
