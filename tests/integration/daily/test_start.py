@@ -303,6 +303,13 @@ def test_schedule_implies_a_job(node, shell):
     follow(node, shell.run("start app --mode replicated -- true", 1), "swarmd rm")
 
 
+def test_start_says_how_to_resume_a_paused_schedule(node, shell):
+    shell.run("start app --schedule @yearly --schedule-paused -- true")
+    assert "its schedule is paused" in shell.run("status app")
+    follow(node, shell.run("start app"), "swarmctl service update --no-schedule-paused")
+    assert "its schedule is paused" not in shell.run("status app")
+
+
 @pytest.mark.skipif(bool(skip_reason()), reason=skip_reason())
 def test_clients_clock_does_not_select_the_output(shell, tmp_path):
     clock = ShiftedClock(tmp_path)
