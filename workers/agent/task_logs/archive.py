@@ -3,17 +3,21 @@
 The removal of a task waits until its logs are archived and the limits hold again, so deletions
 cannot fall behind. The archive is scanned only once, at startup. A failure to archive loses the
 task's logs, but never prevents its removal.
+
+The event loop owns the index, and one thread changes the files in the order of the requests. A lock
+around both would cost each removal several turns of the loop, so a busy agent would fall behind.
 """
 
 import asyncio
 import contextlib
 import shutil
 from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from copy import deepcopy
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import BinaryIO, Final, Self
+from typing import BinaryIO, Final, Self, TypeVar
 
 from swarmd import api
 from swarmd.api import times
@@ -36,6 +40,7 @@ from workers.agent.task_logs.retention import ID, Entry, Index, Policy
 
 log = get_logger(__name__)
 
+T = TypeVar("T")
 _SWEEP_SECONDS: Final = 60.0
 _MIN_FREE_BYTES: Final = 256 << 20  # The archive shrinks to leave this much for the node.
 _MIN_ARCHIVE_BYTES: Final = 4 << 20  # Deleting less than this would not help a full disk.
@@ -94,7 +99,8 @@ class LogArchive:
         self._max_bytes = max_bytes
         self._clock = clock
         self._index = Index()
-        self._lock = asyncio.Lock()  # Serializes changes to the index and the files.
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="log archive")
+        self._evicted_bytes = 0
         self._copies = asyncio.Semaphore(_MAX_COPIES)
         self._loaded = asyncio.Event()
         self._has_entries = asyncio.Event()
@@ -102,7 +108,7 @@ class LogArchive:
     async def run(self, assigned: Callable[[], Iterable[api.Task]]) -> None:
         """Load the archive, then keep applying the age limits and the options of current tasks."""
         try:
-            self._index = await asyncio.to_thread(archive_files.load, self._root)
+            self._index = await self._in_order(archive_files.load, self._root)
         except OSError as error:
             log.warning("cannot load the retained logs", extra=fields(reason=error))
         self._loaded.set()
@@ -110,10 +116,9 @@ class LogArchive:
             if not self._index.count:
                 self._has_entries.clear()
                 await self._has_entries.wait()
-            async with self._lock:
-                for task in list(assigned()):
-                    await self._update_policy(task.service_id, self._index.policy_for(task))
-                await self._evict(list(self._index.services))
+            for task in list(assigned()):
+                await self._update_policy(task.service_id, self._index.policy_for(task))
+            await self._evict(list(self._index.services))
             await self._clock.sleep(_SWEEP_SECONDS)
 
     async def wait_loaded(self) -> None:
@@ -140,8 +145,8 @@ class LogArchive:
 
     async def find(self, task: api.Task) -> Entry | None:
         """Return a task's entry, after any archiving that is in progress."""
-        async with self._lock:
-            return self._index.get(one_off.service_id(task), task.id)
+        await self._in_order(lambda: None)
+        return self._index.get(one_off.service_id(task), task.id)
 
     def path(self, entry: Entry) -> Path:
         return archive_files.entry_path(self._root, entry)
@@ -155,9 +160,8 @@ class LogArchive:
         policy = self._index.policy_for(task)
         service = self._index.services.get(task.service_id)
         if service and service.policy != policy:  # This may be the service's last task here.
-            async with self._lock:
-                await self._update_policy(task.service_id, self._index.policy_for(task))
-                await self._evict([task.service_id])
+            await self._update_policy(task.service_id, policy)
+            await self._evict([task.service_id])
         max_bytes = min(policy.max_bytes, self._max_bytes)
         if not (max_bytes and ID.fullmatch(task.service_id) and ID.fullmatch(task.id)):
             return
@@ -194,20 +198,21 @@ class LogArchive:
         if measured is None:
             return
         first_line, size = measured
-        async with self._lock:
-            policy = self._index.policy_for(task)
-            if previous := self._index.get(task.service_id, task.id):  # The removal is repeated.
-                self._index.remove(previous)
-                await asyncio.to_thread(archive_files.delete, self._root, [previous], ())
-            first_ms, now_ms = (
-                int(max(0, time) * 1000) for time in (first_line, self._clock.now())
-            )
-            entry = Entry(task.service_id, task.id, task.slot, first_ms, now_ms, size)
-            await asyncio.to_thread(archive_files.move_in, self._root, directory, entry)
-            self._index.add(entry)
-            self._has_entries.set()
-            await self._update_policy(task.service_id, policy)
-            await self._evict([task.service_id])
+        first_ms, now_ms = (int(max(0, time) * 1000) for time in (first_line, self._clock.now()))
+        entry = Entry(task.service_id, task.id, task.slot, first_ms, now_ms, size)
+        await self._in_order(archive_files.move_in, self._root, directory, entry)
+        policy = self._index.policy_for(task)
+        if previous := self._index.get(task.service_id, task.id):  # The removal is repeated.
+            self._index.remove(previous)
+        self._index.add(entry)
+        self._has_entries.set()
+        await self._update_policy(task.service_id, policy)
+        if previous:
+            await self._in_order(archive_files.delete, self._root, [previous], ())
+        await self._evict([task.service_id])
+
+    def _in_order(self, call: Callable[..., T], *args: object) -> asyncio.Future[T]:
+        return asyncio.get_running_loop().run_in_executor(self._thread, call, *args)
 
     async def _update_policy(self, service_id: str, policy: Policy) -> None:
         service = self._index.services.get(service_id)
@@ -216,7 +221,7 @@ class LogArchive:
         has_changed, service.policy = policy != service.policy, policy
         if has_changed:
             try:
-                await asyncio.to_thread(archive_files.save_policy, self._root, service_id, policy)
+                await self._in_order(archive_files.save_policy, self._root, service_id, policy)
             except OSError as error:
                 log.warning("cannot save log retention limits", extra=fields(reason=error))
 
@@ -225,14 +230,17 @@ class LogArchive:
         max_bytes = self._max_bytes
         if index.size > _MIN_ARCHIVE_BYTES:
             with contextlib.suppress(OSError):
-                free = (await asyncio.to_thread(shutil.disk_usage, self._root)).free
+                evicted_before = self._evicted_bytes
+                free = (await self._in_order(shutil.disk_usage, self._root)).free
+                free += self._evicted_bytes - evicted_before  # These deletions came after it.
                 room = max(_MIN_ARCHIVE_BYTES, index.size + free - _MIN_FREE_BYTES)
                 max_bytes = min(max_bytes, room)
         entries = [entry for key in service_ids for entry in index.evict_for_service(key, now)]
         entries += index.evict_for_node(max_bytes)
-        if entries:
-            emptied = {entry.service_id for entry in entries} - index.services.keys()
-            await asyncio.to_thread(archive_files.delete, self._root, entries, emptied)
+        emptied = {entry.service_id for entry in entries} - index.services.keys()
+        self._evicted_bytes += sum(entry.size for entry in entries)
+        # Even without entries, wait for those that another caller has evicted.
+        await self._in_order(archive_files.delete, self._root, entries, emptied)
 
 
 async def _copy_logs(controller: Controller, directory: Path, max_bytes: int) -> None:

@@ -124,4 +124,6 @@ def delete(root: Path, entries: Iterable[Entry], service_ids: Iterable[str]) -> 
     for entry in entries:
         remove_tree(entry_path(root, entry))
     for service_id in service_ids:
-        remove_tree(root / VERSION / service_id)
+        with contextlib.suppress(OSError):  # Keep an entry that is not in the index yet.
+            (root / VERSION / service_id / _LIMITS).unlink(missing_ok=True)
+            (root / VERSION / service_id).rmdir()

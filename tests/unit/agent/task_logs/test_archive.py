@@ -5,6 +5,7 @@ import contextlib
 import errno
 import shutil
 from collections.abc import AsyncIterator
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -95,6 +96,18 @@ async def node(tmp_path: Path) -> AsyncIterator[Node]:
     await node.start()
     yield node
     await node.stop()
+
+
+@pytest.fixture
+def instant_threads(monkeypatch):
+    """Finish each call before the event loop's next turn, as happens when the loop is busy."""
+
+    def submit(_, call, *args):
+        future = Future()
+        future.set_result(call(*args))
+        return future
+
+    monkeypatch.setattr(ThreadPoolExecutor, "submit", submit)
 
 
 async def test_logs_are_renamed_and_other_files_deleted(node: Node):
@@ -198,6 +211,53 @@ async def test_archive_shrinks_if_the_disk_is_almost_full(node: Node, monkeypatc
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
     task = await node.remove("y" * (3 << 20))
     assert [task.id] == [path.name.partition(".")[0] for path in node.directories()]
+
+
+async def test_simultaneous_removals_free_the_missing_space_once(
+    node: Node, instant_threads, monkeypatch
+):
+    def disk_usage(_):
+        used = len(list(node.root.rglob("stdout.log"))) * ((1 << 20) + 2 * 4096)
+        return SimpleNamespace(free=(256 << 20) + (21 << 19) - used)  # Ten entries fit.
+
+    monkeypatch.setattr(shutil, "disk_usage", disk_usage)
+    line = "x" * ((1 << 20) - 1)
+    for _ in range(10):
+        await node.remove(line)
+    await asyncio.gather(*(node.remove(line) for _ in range(3)))
+    assert 10 == len(node.directories())
+
+
+async def test_removals_do_not_wait_for_each_other(node: Node, instant_threads):
+    await node.start(max_bytes=3 * ENTRY_BYTES)
+
+    async def count_turns(tasks):
+        removals = asyncio.gather(*(node.remove(str(number)) for number in range(tasks)))
+        turns = 0
+        while not removals.done():
+            turns += 1
+            await asyncio.sleep(0)
+        return turns
+
+    assert await count_turns(100) <= 2 * await count_turns(1)
+    assert (["98", "99", "0"], 3) == (await node.lines(), len(node.directories()))
+
+
+async def test_eviction_of_a_last_entry_keeps_one_that_is_arriving(node: Node, instant_threads):
+    await node.start(max_bytes=2 * ENTRY_BYTES)
+    await node.remove("x" * 4096)
+    await asyncio.gather(node.remove("other", service="db"), node.remove("new"))
+    assert (["new"], ["other"]) == (await node.lines(), await node.lines("db"))
+
+
+async def test_find_returns_a_task_as_soon_as_its_files_have_moved(node: Node, instant_threads):
+    task = node.task()
+    directory = node.write(task, "hello")
+    removal = asyncio.create_task(node.archive.retain(task, None, directory))
+    while directory.exists():  # noqa: ASYNC110 - one turn at a time
+        await asyncio.sleep(0)
+    assert task.id == (await node.archive.find(task)).task_id
+    await removal
 
 
 async def test_failure_does_not_prevent_the_removal(node: Node, monkeypatch, caplog):
